@@ -63,7 +63,7 @@ def _start(host: Machine, first: Machine) -> None:
     host.run(*start.split())
     wait_for(lambda: host is not first or _takes_writes(host), "PostgreSQL starts")
     host.start_script(
-        "postgres.sh", TIMEOUT_S, PGDATA=str(data), PGBIN=str(programs), PGSTART=start
+        "postgres.sh", TIMEOUT_S, PGDATA=str(data), PGBIN=str(programs), PGSTART=start, ASYNC="yes"
     )
 
 

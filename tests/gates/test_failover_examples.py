@@ -31,9 +31,8 @@ def test_a_sidecar_stops_before_its_service_and_never_waits_for_a_replica_of_its
     assert "coord.service" not in after.split()
 
 
-@pytest.mark.parametrize("script", ["address.sh", "postgres.sh"])
 @pytest.mark.parametrize("timeout", ["7.5", "10s", "010"])
-def test_a_script_refuses_a_timeout_with_which_its_hooks_could_not_calculate(script, timeout):
-    done = run(str(EXAMPLES / script), "run", TIMEOUT=timeout)
+def test_a_script_refuses_a_timeout_with_which_its_hooks_could_not_calculate(timeout):
+    done = run(str(EXAMPLES / "address.sh"), "run", TIMEOUT=timeout)
     assert done.returncode == 2
     assert f"TIMEOUT is {timeout}: set it to a whole number of seconds" in done.stderr

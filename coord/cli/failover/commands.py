@@ -11,6 +11,7 @@ import trio
 
 from coord.cli.connecting import hosts_option
 from coord.cli.failover.hooks import run
+from coord.cli.failover.postgres import postgres
 from coord.cli.failover.redis import redis
 from coord.cli.failover.running import config_of
 from coord.cli.options import Group, duration_option, flag, json_option, path_argument
@@ -37,13 +38,14 @@ _EXIT_STATUSES: Final = {Verdict.WELL: 0, Verdict.AT_RISK: 5, Verdict.DOWN: NOT_
 def failover() -> None:
     """Elect the primary of a service that is already running, such as a database.
 
-    Start a sidecar beside each copy: `redis run`, or `run` with your own shell lines. The znode
-    PATH then holds the primary's name, or nothing: follow it with `coord watch`.
+    Start a sidecar beside each copy: `redis run`, `postgres run`, or `run` with your own shell
+    lines. The znode PATH then holds the primary's name, or nothing: follow it with `coord watch`.
     """
 
 
 failover.add_command(run)
 failover.add_command(redis)
+failover.add_command(postgres)
 
 
 def _in_session[Result](

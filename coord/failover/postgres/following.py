@@ -1,0 +1,157 @@
+"""Rule 13: connects a standby to the primary, if its lineage allows that.
+
+A standby first connects under a name that no commit waits for. A voter gets its name for this term
+only once it has replayed the term's mark.
+"""
+
+from contextlib import closing
+from typing import Final
+
+import trio
+
+from coord.failover.driver import Order, StepError, time_limit
+from coord.failover.postgres import facts, rewinding
+from coord.failover.postgres.copy import Copy
+from coord.failover.postgres.facts import State
+from coord.failover.postgres.link import Link
+from coord.failover.postgres.polling import Polling
+from coord.failover.postgres.rewinding import HopelessError
+from coord.failover.postgres.source import demand_for, voter_name
+from coord.failover.rules import lineage, timing
+from coord.failover.rules.actions import Cause
+from coord.failover.rules.lineage import Course, Lineage
+
+_OLDEST_WAL: Final = """
+select min(('x' || substr(name, 9, 8))::bit(32)::bigint * 4294967296
+    + ('x' || substr(name, 17, 8))::bit(32)::bigint * bytes_per_wal_segment)
+from pg_ls_waldir(), pg_control_init() where name ~ '^[0-9A-F]{24}$'"""
+
+
+class Follower:
+    """Follows the primary of one term."""
+
+    def __init__(self, copy: Copy, order: Order) -> None:
+        self._copy, self._order, self.token = copy, order, order.token or 0
+        self._is_voter = order.voters is not None and order.name in order.voters.names
+        self._primary: Lineage | None = None
+        self._admitted = ""
+        """The start of the server that was judged at rest, and allowed to connect."""
+        self._has_restarted = False
+
+    async def follow(self, state: State) -> None:
+        """Return once the standby streams, and belongs to the primary's history."""
+        if self._is_done(state):
+            return
+        await self._admit(state)
+        with trio.move_on_after(timing.SHORT_LIMIT * self._order.timeout):
+            await self._catch_up()
+            return
+        raise await self._hindrance()
+
+    def _wanted(self, state: State) -> tuple[str, str]:
+        """Return the source and the demand of a standby in this state."""
+        order, name = self._order, ""
+        if order.voters and self._is_voter and state.mark == self.token:
+            name = voter_name(order.voters, order.name, self.token)
+        # A demand that is first made in a promotion could come too late for the first commits.
+        demand = demand_for(order.voters, order.name, self.token, state.demand)
+        return self._copy.sources.text(order.primary, name), demand
+
+    def _is_done(self, state: State) -> bool:
+        if not state.streamed_timeline or (state.source, state.demand) != self._wanted(state):
+            return False
+        if state.mark == self.token:
+            return True
+        # 0.19's script stores no mark in its promotions.
+        if (primary := self._primary) is None or primary.newest_mark.token == self.token:
+            return False
+        return self._admitted == state.started and state.streamed_timeline == primary.timeline
+
+    async def _admit(self, state: State) -> None:
+        """Raise StepError unless the standby may connect."""
+        copy, order = self._copy, self._order
+        is_new = self._admitted != state.started
+        if must_rest := is_new and self._is_voter and state.mark != self.token:
+            with time_limit(timing.LAG_MAX * order.timeout, "it still replays its own WAL"):
+                await copy.come_to_rest()
+        own = await facts.lineage_of_standby(order.name, copy.login)
+        self._primary = primary = await facts.lineage_of_primary(order.primary, copy.login)
+        if order.voters and primary.newest_mark.token != self.token:
+            raise StepError(f"{order.primary} lacks the mark of its term, and is not followed")
+        # A standby that catches up passes the beginning of each timeline before its mark.
+        voters = order.voters if must_rest else None
+        if lineage.divergence(own, primary, voters):
+            self._admitted = ""
+            await copy.disconnect()
+            raise await self._verdict(own, primary)
+        if copy.is_aside or (is_new and self._drop_foreign_timelines(own, primary)):
+            self._has_restarted = True
+            await copy.server.stop(timing.LAG_MAX * order.timeout, 0)
+            await copy.start()
+            raise StepError("it restarts, to learn the primary's timeline", Cause.STARTING)
+        self._admitted = state.started
+
+    async def _verdict(self, own: Lineage, primary: Lineage) -> StepError:
+        copy, order = self._copy, self._order
+        why = f"it has diverged: {lineage.divergence(own, primary, order.voters)}"
+        course = lineage.course(own, primary, self.token, order.voters)
+        if course is Course.REBUILD:
+            return HopelessError(copy, order.primary, f"{why}. A rewind would not find the fork")
+        await rewinding.refuse_if_unfit(copy, order.primary, why)
+        if course is Course.REWIND:
+            return StepError(why, Cause.REWINDABLE)
+        return StepError(
+            f"{why}. To discard that, run `postgres.sh rewind {order.primary}` on its host"
+        )
+
+    def _drop_foreign_timelines(self, own: Lineage, primary: Lineage) -> bool:
+        """A standby that has only heard of a lost timeline would wait for that one for ever."""
+        folder = self._copy.folder
+        files = sorted(folder.path.glob("pg_wal/????????.history"))
+        later = [each for each in files if int(each.stem, 16) > own.timeline]
+        if not later or self._has_restarted:
+            return False
+        text = folder.read(later[-1]).decode(errors="replace")
+        history = facts.history_in(text, int(later[-1].stem, 16))
+        if history == primary.history[: len(history)]:
+            return False
+        folder.remove(*later)
+        return True
+
+    async def _catch_up(self) -> None:
+        copy = self._copy
+        has_woken = False
+        async for _ in Polling():
+            if (state := await copy.state()).started != self._admitted:
+                raise StepError("PostgreSQL has restarted")
+            if self._is_done(state):
+                return
+            source, demand = self._wanted(state)
+            if (state.source, state.demand) != (source, demand):
+                await copy.configure(state, source=source, demand=demand)
+            elif state.is_out_of_wal and not has_woken:
+                has_woken = True
+                await copy.wake_replay()
+            elif self._is_voter or not state.streamed_timeline:  # commits may wait for it
+                await copy.end_hindering_queries()
+
+    async def _hindrance(self) -> StepError:
+        """Find out why the standby does not follow. PostgreSQL says that only in its log."""
+        copy, primary = self._copy, self._order.primary
+        state = await copy.state()
+        with closing(Link(primary, copy.login)) as link:
+            [[oldest]] = await link.ask(_OLDEST_WAL)
+        if state.position < int(oldest):
+            why = f"{primary} no longer has the WAL that it needs (raise wal_keep_size)"
+            if state.has_archive:
+                return StepError(f"{why}. It must get that from its restore_command")
+            return HopelessError(copy, primary, why)
+        if state.streamed_timeline:
+            return StepError(f"it has yet to replay the promotion of {primary}")
+        login = copy.sources.login() | {"replication": "true", "application_name": "coord"}
+        with closing(Link(primary, login)) as link:
+            try:
+                await link.ask("IDENTIFY_SYSTEM")
+            except StepError as error:
+                return StepError(f"{error}. Check REPLICATION, the password file and pg_hba.conf")
+        return StepError(f"it does not stream from {primary}. If that lasts, see PostgreSQL's log")
