@@ -1,11 +1,13 @@
 """The rules under seeded faults. `simulation.World` checks each promotion."""
 
 import pytest
+from attrs import evolve
 
 from coord.failover.rules.actions import Outcome, Task
+from coord.failover.rules.candidates import refusal
 from coord.failover.rules.decisions import decide
 from coord.failover.rules.memory import Memory
-from coord.failover.rules.state import Election, Phase, Report, Switch, View
+from coord.failover.rules.state import Election, Phase, Report, Switch, View, Voters
 from tests.failover.simulation import World
 
 
@@ -36,3 +38,15 @@ def test_the_first_primary_is_not_demoted_if_its_claim_has_to_be_repeated():
     memory.begin(claim, 0)
     memory.end(Task.STORE_ELECTION, view, 0, Outcome())
     assert decide(view, memory, 0) == claim
+
+
+@pytest.mark.parametrize(
+    ("present", "is_refused"), [(None, True), (("a", "b", "d"), True), (("a", "b", "c"), False)]
+)
+def test_a_flawed_server_stops_only_a_switch_that_makes_it_a_voter(present, is_refused):
+    report = Report(position=5, mark=1, voters=("a", "b", "c"))
+    reports = {"a": report, "b": report, "c": evolve(report, flaws="set wal_log_hints = on")}
+    voters = present and Voters(present, since=1)
+    election = Election(Phase.PRIMARY, "a", 1, last_primary="a", candidates=("b",), voters=voters)
+    why = refusal(View(election, reports), Switch("b", 1))
+    assert why == ("c is not prepared: set wal_log_hints = on" if is_refused else "")
