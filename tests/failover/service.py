@@ -5,14 +5,16 @@ import signal
 from typing import NamedTuple
 
 import trio
+from attrs import evolve
 
 from coord import client
 from coord.failover import operations
 from coord.failover.driver import StepError
 from coord.failover.hooks import Hooks
 from coord.failover.rules import timing
+from coord.failover.rules.actions import Cause
 from coord.failover.rules.memory import Memory
-from coord.failover.rules.standing import standing
+from coord.failover.rules.standing import standing, verdict
 from coord.failover.rules.state import Report
 from coord.failover.sidecar import Sidecar
 from coord.failover.znodes import RefusedError
@@ -46,6 +48,17 @@ class Process:
         return self.result
 
 
+class KnowingHooks(Hooks):
+    """A driver that also tells what a service's own driver would find."""
+
+    def __init__(self, copy, has_data):
+        super().__init__(copy._hook, has_data)
+        object.__setattr__(self, "copy", copy)
+
+    async def probe(self, order):
+        return evolve(await super().probe(order), **self.copy.findings)
+
+
 class Copy:
     """One copy of the service. Its data are a count of writes."""
 
@@ -54,8 +67,14 @@ class Copy:
         self.is_primary, self.source, self.writes, self.is_lagging = False, None, 0, False
         self.failing = set()
         """The hooks that fail."""
+        self.cause = Cause.OTHER
+        """Why they fail."""
+        self.findings = {}
+        """Further fields of each `Probe`."""
         self.seconds = {}
         """How long each hook takes before it has its effect."""
+        self.timeout = T
+        """Its sidecar's --timeout. The servers grant T."""
         self.process, self.said = None, []
 
     def start(self, *, has_data=True, path=PATH, **options):
@@ -77,7 +96,7 @@ class Copy:
     def memory(self, has_data):
         return Memory(
             name=self.name,
-            timeout=T,
+            timeout=self.timeout,
             has_position=has_data,
             has_follow=has_data,
             trusted_until=trio.current_time() + timing.FIRST_TRUST * T,
@@ -85,7 +104,7 @@ class Copy:
         )
 
     def driver(self, has_data):
-        return Hooks(self._hook, has_data)
+        return KnowingHooks(self, has_data)
 
     def kill_sidecar(self):
         self.process.scope.cancel()
@@ -102,7 +121,7 @@ class Copy:
         await trio.sleep(self.seconds.get(hook, T / 1000))
         lacks_role = hook == "check" and values["ROLE"] == "primary" and not self.is_primary
         if hook in self.failing or lacks_role:
-            raise StepError(f"--{hook} has exited with 1")
+            raise StepError(f"--{hook} has exited with 1", self.cause)
         self.service.replicate()
         if hook == "promote":
             self.service.overlaps += [each for each in self.service.primaries if each != self.name]
@@ -174,6 +193,9 @@ class Service:
     async def states(self):
         view = await operations.read(self.zk, PATH)
         return {name: standing(view, name).state for name in view.names}
+
+    async def verdict(self):
+        return verdict(await operations.read(self.zk, PATH))
 
     async def settle(self):
         """Wait until the standbys are candidates, and forget what has happened so far."""

@@ -7,6 +7,8 @@ import pytest
 import trio
 
 from coord import client
+from coord.failover import operations
+from coord.failover.rules.actions import Cause
 from coord.failover.znodes import STATE, RefusedError
 from tests.failover.service import PATH, Copy, T
 
@@ -49,6 +51,15 @@ async def test_three_failed_checks_in_a_row_end_a_term_and_two_do_not(service):
         a.failing.clear()
         await trio.sleep(T / 5)
     assert service.announced == ["a", "", "b"]
+
+
+async def test_the_checks_of_a_primary_that_is_gone_follow_at_once(service):
+    a, _, _ = await service.begin()
+    a.failing, a.cause = {"check"}, Cause.GONE
+    await service.elects("b", T / 7)
+    service.journal.clear()
+    await trio.sleep(T)
+    assert service.ran("check").count("a") <= 11, "only until its term has ended"
 
 
 async def test_checks_run_every_tenth_of_the_timeout_although_they_take_time(service):
@@ -113,7 +124,66 @@ async def test_after_a_power_cut_the_election_waits_for_the_late_hosts(service, 
     assert service.ran("promote") == [winner]
 
 
+async def cut_power(service):
+    """Boot all hosts anew. Only c has the last write, and it still loads its data."""
+    a, b, c = await service.begin()
+    for each in (a, b, c):
+        each.lose_power()
+        each.findings["is_cold"] = True
+    c.writes += 1
+    c.failing, c.cause = {"check"}, Cause.STARTING
+    await trio.sleep(1.5 * T)
+    for each in (a, b, c):
+        each.start()
+    await trio.sleep(3 * T)
+    assert service.ran("promote") == []
+    return c
+
+
+async def test_after_a_power_cut_the_election_waits_for_a_copy_that_loads_its_data(service):
+    c = await cut_power(service)
+    c.cause = Cause.OTHER  # it is too busy to answer
+    await trio.sleep(T / 2)
+    c.failing.clear()
+    assert await service.elects("abc") is c
+
+
+@pytest.mark.parametrize("cause", [Cause.GONE, Cause.OTHER], ids=["dies", "hangs"])
+async def test_a_copy_that_stops_loading_is_awaited_no_longer(service, cause):
+    (await cut_power(service)).cause = cause
+    await service.elects("a", 1.3 * T)
+
+
+async def test_standbys_that_have_run_throughout_do_not_wait_for_a_restarting_primary(service):
+    a, _, _ = await service.begin()
+    a.failing, a.cause = {"check"}, Cause.STARTING
+    await service.elects("b", T / 2)
+
+
 # Rule 4
+
+
+async def test_a_primary_that_crashes_just_after_its_promotion_is_elected_again(service):
+    """Its disk has a little less than the position at which it was elected."""
+    a, b, c = await service.begin()
+    await trio.sleep(T)
+    a.writes += 2
+    await trio.sleep(T / 5)
+    c.failing.add("follow")
+    a.lose_power()
+    await service.elects("b", 2 * T)
+    b.lose_power()
+    b.writes -= 1
+    await trio.sleep(1.5 * T)
+    b.start()
+    await service.until(lambda: service.ran("promote") == ["b", "b"])
+
+
+async def test_the_floor_is_no_more_than_the_primary_would_show_after_a_restart(service):
+    a, _, _ = await service.begin()
+    a.writes, a.findings["lasting"] = 9, 7
+    await trio.sleep(T)
+    assert (await operations.read(service.zk, PATH)).election.floor == 7
 
 
 async def test_a_standby_that_is_far_behind_is_promoted_only_by_force(service):
@@ -417,6 +487,24 @@ async def test_the_first_primary_is_not_demoted_but_all_others_are_before_it(ser
     assert "a is demoted" not in a.said
 
 
+async def test_no_first_primary_is_named_while_a_copy_has_a_harmful_setting(service):
+    service["c"].findings["flaws"] = "write `x yes`"
+    with pytest.raises(RefusedError, match="c is not prepared: write `x yes`"):
+        await service.begin()
+    assert (await service.states())["c"] == "sick"
+    assert "c: write `x yes`" in service["c"].said
+    assert service.ran("demote") == []
+    service["c"].findings.clear()
+    await trio.sleep(T / 5)
+    assert await service.switch("a") == "a"
+
+
+async def test_no_first_primary_is_named_while_a_copy_loads_its_data(service):
+    service["c"].failing, service["c"].cause = {"check"}, Cause.STARTING
+    with pytest.raises(RefusedError, match="c still loads its data"):
+        await service.begin()
+
+
 async def test_one_failed_check_after_its_demotion_does_not_hide_a_copy_that_is_ahead(service):
     a, b, _ = service.copies
     a.is_primary, a.seconds["demote"] = True, T / 20
@@ -478,6 +566,15 @@ async def test_after_path_is_deleted_an_election_waits_for_the_old_primarys_demo
 
 
 # A wrong command line
+
+
+async def test_a_timeout_that_the_servers_lower_is_refused_and_nothing_is_touched(service):
+    a = service["a"]
+    a.timeout = 3 * T
+    a.start(has_data=False)
+    await a.process.ended.wait()
+    assert "--timeout is 12s, but the servers allow 4s at most" in str(a.process.result)
+    assert (service.journal, await service.zk.exists(PATH)) == ([], None)
 
 
 async def test_a_path_with_other_data_is_refused_and_nothing_is_touched(service):

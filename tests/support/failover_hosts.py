@@ -18,7 +18,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Self
 
+import trustme
+from redis import Redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
 from coord import client
+from coord.failover.driver import address_of
 from coord.failover.znodes import member
 from tests.support.commands import ROOT, coord_here
 from tests.support.processes import PATIENCE_S, ServerProcess, wait_for
@@ -119,19 +125,63 @@ def switch(*words: str) -> str:
 
 def redis(ip: str, port: int, *command: str) -> list[str]:
     """Return the lines of a Redis's answer; none if it cannot be reached."""
-    words = ["redis-cli", "-h", ip, "-p", str(port), *command]
+    words = ["redis-cli", "-h", ip, "-p", str(port)]
+    if "REDIS_CACERT" in os.environ:
+        words += ["--tls", "--cacert", os.environ["REDIS_CACERT"]]
+        words += ["--cert", os.environ["REDIS_CERT"], "--key", os.environ["REDIS_KEY"]]
+    words += command
     done = subprocess.run(words, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
     return done.stdout.splitlines()
 
 
-def start_redis(hosts: Sequence[Host], *, starts_as_standby: bool = True) -> None:
-    """Start a Redis on each host, and make the first the primary of the others."""
+def _login_settings(host: Host) -> list[str]:
+    """Return the lines that demand the password and the TLS that the environment has."""
+    lines = []
+    if password := os.environ.get("REDISCLI_AUTH"):
+        lines += [f"requirepass {password}", f"masterauth {password}"]
+    if "REDIS_CACERT" in os.environ:
+        lines += ["port 0", f"tls-port {host.port}", "tls-replication yes"]
+        files = {"ca-cert": "REDIS_CACERT", "cert": "REDIS_CERT", "key": "REDIS_KEY"}
+        lines += [f"tls-{kind}-file {os.environ[name]}" for kind, name in files.items()]
+    return lines
+
+
+def secure_redis_variables(folder: Path) -> dict[str, str]:
+    """Write certificates, and return the variables with which Redis gets TLS and a password."""
+    authority, own = trustme.CA(), folder / "redis.pem"
+    authority.cert_pem.write_to_path(folder / "authority.pem")
+    authority.issue_cert("redis.example").private_key_and_cert_chain_pem.write_to_path(own)
+    files = {"REDIS_CACERT": folder / "authority.pem", "REDIS_CERT": own, "REDIS_KEY": own}
+    return {"REDISCLI_AUTH": "hunter2222", **{name: str(file) for name, file in files.items()}}
+
+
+def redis_client(name: str, timeout_s: float) -> Redis:
+    """Return a client that repeats no command, with the environment's password and TLS."""
+    (host, port), get = address_of(name), os.environ.get
+    tls = {"ssl_ca_certs": get("REDIS_CACERT"), "ssl_certfile": get("REDIS_CERT")}
+    return Redis(
+        host,
+        port,
+        password=get("REDISCLI_AUTH"),
+        socket_timeout=timeout_s,
+        socket_connect_timeout=timeout_s,
+        retry=Retry(NoBackoff(), 0),
+        protocol=2,
+        ssl="REDIS_CACERT" in os.environ,
+        ssl_check_hostname=False,
+        **tls,
+    )
+
+
+def start_redis(hosts: Sequence[Host], *lines: str, starts_as_standby: bool = True) -> None:
+    """Start a Redis with these further lines on each host. The first is the others' primary."""
     first = hosts[0]
     for host in hosts:
-        options = f"--bind {host.ip} --port {host.port} --protected-mode no --pidfile pid"
-        options += " --appendonly yes --repl-diskless-sync-delay 0"
-        options += " --replicaof 127.0.0.1 1" if starts_as_standby else ""
-        host.start("redis", "redis-server", *options.split())
+        settings = [f"bind {host.ip}", f"port {host.port}", "protected-mode no", "pidfile pid"]
+        settings += ["appendonly yes", "repl-diskless-sync-delay 0", *_login_settings(host), *lines]
+        settings += ["replicaof 127.0.0.1 1"] if starts_as_standby else []
+        (host.folder / "redis.conf").write_text("".join(f"{each}\n" for each in settings))
+        host.start("redis", "redis-server", host.folder / "redis.conf")
     for host in hosts:
         source = ("NO", "ONE") if host is first else (first.ip, str(first.port))
 
@@ -149,7 +199,7 @@ def start_redis(hosts: Sequence[Host], *, starts_as_standby: bool = True) -> Non
 def start_redis_sidecars(hosts: Sequence[Host], timeout_s: int) -> None:
     """Start the sidecars, and name the first host as the primary."""
     for host in hosts:
-        host.start_script("redis.sh", timeout_s, REDIS_PIDFILE=str(host.folder / "redis/pid"))
+        host.start_script("redis.sh", timeout_s)
     wait_for_states(*["waiting"] * len(hosts))
     switch("--to", hosts[0].name)
     wait_for_states("primary", *["standby"] * (len(hosts) - 1))

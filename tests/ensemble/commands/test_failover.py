@@ -1,8 +1,7 @@
-"""`coord failover` as processes: its hooks, the guide's story of Redis, and ZooKeeper."""
+"""`coord failover` as processes: its hooks, and ZooKeeper."""
 
 import json
 import signal
-import time
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -11,12 +10,10 @@ import trio
 
 from coord.failover.driver import StepError
 from coord.failover.hooks import run_hook
-from coord.failover.rules import timing
 from tests.support import failover_hosts as example
 from tests.support.commands import coord_here, run, start_coord
-from tests.support.failover_hosts import ELECTION, EXAMPLES, Host, Writer, redis, wait_for_states
-from tests.support.processes import reserve_ports, stretched, wait_for
-from tests.support.secure_servers import SecureCoordEnsemble
+from tests.support.failover_hosts import ELECTION, EXAMPLES, wait_for_states
+from tests.support.processes import stretched, wait_for
 
 
 def is_running(pid):
@@ -84,40 +81,6 @@ def test_a_switch_and_sigint_move_the_primary(ensemble, monkeypatch):
     assert coord_here("get", ELECTION).stdout == ""
 
 
-@pytest.fixture
-def lone_redis(tmp_path):
-    """A host whose Redis is a primary."""
-    if reason := example.missing("redis-server"):
-        pytest.skip(reason)
-    host = Host(tmp_path / "host", "127.0.0.1", *reserve_ports(1))
-    try:
-        example.start_redis([host])
-        yield host
-    finally:
-        host.kill()
-
-
-def demote(host, timeout_s):
-    pid_file = str(host.folder / "redis/pid")
-    variables = {"COORD_FAILOVER_DATA": host.name, "REDIS_PIDFILE": pid_file}
-    return run(str(EXAMPLES / "redis.sh"), "demote", TIMEOUT=str(timeout_s), **variables).returncode
-
-
-def test_a_hanging_redis_is_killed_sooner_if_the_timeout_is_shorter(lone_redis):
-    """The script waits for T/5, which is 2 s by default."""
-    lone_redis.processes["redis"].signal(signal.SIGSTOP)
-    began = time.monotonic()
-    assert demote(lone_redis, timing.TIMEOUT_MIN_S) == 0
-    assert timing.TIMEOUT_MIN_S / 5 <= time.monotonic() - began < stretched(2)
-    wait_for(lambda: not lone_redis.processes["redis"].running, "Redis is dead")
-
-
-def test_a_slow_redis_is_spared_for_longer_if_the_timeout_is_longer(lone_redis):
-    assert redis(lone_redis.ip, lone_redis.port, "CLIENT", "PAUSE", "2500") == ["OK"]
-    assert demote(lone_redis, 600) == 0
-    assert redis(lone_redis.ip, lone_redis.port, "ROLE")[0] == "slave"
-
-
 @pytest.mark.parametrize(("timeout_s", "lifetime_s"), [(10, 7), (60, 42)])
 def test_an_address_lapses_before_another_host_can_take_it(timeout_s, lifetime_s):
     """The guide's 6 s for a restart are this lifetime, less the interval of the checks."""
@@ -130,49 +93,3 @@ def test_an_address_lapses_before_another_host_can_take_it(timeout_s, lifetime_s
     done = run(*alone, "sh", "-ec", lines, script, TIMEOUT=str(timeout_s), **variables)
     [address] = filter(None, json.loads(done.stdout)[0]["addr_info"])
     assert lifetime_s - stretched(2) <= address["valid_life_time"] <= lifetime_s
-
-
-@pytest.fixture
-def hosts(tmp_path, monkeypatch):
-    """Three hosts for Redis and one for HAProxy, with a team's login at a secure replica."""
-    if reason := example.missing("redis-server", "haproxy", "socat"):
-        pytest.skip(reason)
-    with SecureCoordEnsemble(tmp_path / "coord", 1) as servers, ExitStack() as stack:
-        login = {"COORD_AUTH": f"digest:{servers.add_user('cache', '/service')}"}
-        for name, value in (servers.super_variables | login).items():
-            monkeypatch.setenv(name, value)
-        made = [Host(tmp_path / str(port), "127.0.0.1", port) for port in reserve_ports(4)]
-        for each in made:
-            stack.callback(each.kill)
-        yield made
-
-
-def test_redis_behind_haproxy_is_adopted_switched_deployed_and_replaced(hosts):
-    a, b, c, proxy = hosts
-    example.start_redis([a, b, c])
-    # A restart must take under 0.8 T, and the load may rise after T is chosen.
-    example.start_redis_sidecars([a, b, c], round(stretched(20)))
-    assert "is demoted" not in a.processes["sidecar"].output
-    example.start_proxy(proxy)
-    with Writer(example.redis_session(lambda: (proxy.ip, proxy.port))) as writer:
-        writer.wait_for_writes()
-        assert example.switch("--to", b.name) == b.name
-        writer.wait_for_writes()
-        assert example.lost_in_redis(writer.acknowledged, b.ip, b.port) == set()
-
-        token = wait_for_states("primary", "standby", "standby")["token"]
-        session = example.session_of(b)
-        b.restart_sidecar()
-        wait_for(lambda: example.session_of(b) != session, "the new sidecar has taken over")
-        writer.wait_for_writes()
-        proxy.processes["haproxy"].kill()
-        proxy.boot()
-        writer.wait_for_writes()
-        assert example.status()["token"] == token
-
-        b.processes["redis"].kill()
-        primary = wait_for_states("primary", "standby", "sick")["primary"]
-        writer.wait_for_writes()
-    last = a if primary == a.name else c
-    assert last.stop_sidecar() == 130
-    assert redis(last.ip, last.port, "ROLE")[0] == "slave"

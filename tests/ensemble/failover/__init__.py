@@ -1,0 +1,1 @@
+"""The drivers of `coord failover`, beside real servers of their services."""
