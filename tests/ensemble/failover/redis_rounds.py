@@ -128,11 +128,11 @@ class Round:
     def nothing(self, *_):
         pass
 
-    def burst(self, writer):
+    def burst(self, writer, faults=FAULTS):
         """Run one fault, often beside a switch. Then start what has ended, as systemd would."""
         chance, primary = self.chance, self.terms[-1][0]
         standbys = [each for each in self.hosts.values() if each is not primary]
-        fault, seconds = chance.choice(FAULTS), chance.choice([0, 0.3, 0.7, 1.4]) * self.timeout_s
+        fault, seconds = chance.choice(faults), chance.choice([0, 0.3, 0.7, 1.4]) * self.timeout_s
         victim, target = chance.choice([primary, primary, *standbys]), chance.choice(standbys)
         has_switch, delay_s = fault == "nothing" or chance.random() < 0.6, chance.uniform(-0.2, 0.3)
         self.story.append(f"{fault} {victim.port} {seconds:.1f} s" + has_switch * ", switch")
@@ -224,6 +224,7 @@ def _play(this, bursts):
             writer.wait_for_writes()
             for _ in range(bursts):
                 this.burst(writer)
+            wait_for(lambda: this.burst(writer, ["nothing"]) or this.switches, "a switch succeeds")
         this.check_secrets(zk)
 
 

@@ -236,8 +236,10 @@ async def test_a_standby_follows_only_a_primary(start):
 
 
 def test_a_short_round_of_faults_with_tls_and_a_password_loses_no_switch_and_no_primary():
-    timeout_s = round(stretched(5))
-    assert redis_rounds.run(seed=3, bursts=2, timeout_s=timeout_s, is_secure=True).switches
+    timeout_s = min(round(stretched(5)), 40)
+    played = redis_rounds.run(seed=55, bursts=2, timeout_s=timeout_s, is_secure=True)
+    assert [each.split()[0] for each in played.story[:2]] == ["second_crash", "power_cut"]
+    assert played.switches
 
 
 @pytest.fixture
@@ -257,7 +259,7 @@ def test_redis_behind_haproxy_is_adopted_switched_deployed_and_replaced(hosts):
     a, b, c, proxy = hosts
     example.start_redis([a, b, c])
     # A restart must take under 0.8 T, and the load may rise after T is chosen.
-    example.start_redis_sidecars([a, b, c], round(stretched(20)))
+    example.start_redis_sidecars([a, b, c], min(round(stretched(20)), 40))
     assert "is demoted" not in a.processes["sidecar"].output
     example.start_proxy(proxy)
     with Writer(example.redis_session(lambda: (proxy.ip, proxy.port))) as writer:
