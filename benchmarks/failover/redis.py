@@ -56,6 +56,7 @@ def with_sidecars(lab: Lab) -> None:
 
 def _print_idle_time(lab: Lab) -> None:
     sidecars = [host.processes[SIDECAR] for host in lab.hosts]
+    time.sleep(TIMEOUT_S)  # the term settles
     before = [each.cpu_seconds() for each in sidecars]
     time.sleep(IDLE_S)
     used = [each.cpu_seconds() - then for each, then in zip(sidecars, before, strict=True)]

@@ -150,7 +150,7 @@ def secure_redis_variables(folder: Path) -> dict[str, str]:
     """Write certificates, and return the variables with which Redis gets TLS and a password."""
     authority, own = trustme.CA(), folder / "redis.pem"
     authority.cert_pem.write_to_path(folder / "authority.pem")
-    authority.issue_cert("redis.example").private_key_and_cert_chain_pem.write_to_path(own)
+    authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(own)
     files = {"REDIS_CACERT": folder / "authority.pem", "REDIS_CERT": own, "REDIS_KEY": own}
     return {"REDISCLI_AUTH": "hunter2222", **{name: str(file) for name, file in files.items()}}
 
@@ -168,7 +168,6 @@ def redis_client(name: str, timeout_s: float) -> Redis:
         retry=Retry(NoBackoff(), 0),
         protocol=2,
         ssl="REDIS_CACERT" in os.environ,
-        ssl_check_hostname=False,
         **tls,
     )
 
@@ -201,7 +200,8 @@ def start_redis_sidecars(hosts: Sequence[Host], timeout_s: int) -> None:
     for host in hosts:
         host.start_script("redis.sh", timeout_s)
     wait_for_states(*["waiting"] * len(hosts))
-    switch("--to", hosts[0].name)
+    naming = "failover", "switch", ELECTION, "--to", hosts[0].name
+    wait_for(lambda: coord_here(*naming).returncode == 0, "the first primary is named")
     wait_for_states("primary", *["standby"] * (len(hosts) - 1))
 
 

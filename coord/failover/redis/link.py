@@ -4,6 +4,7 @@ Only connecting and reading run in a thread, which a cancelled step abandons. A 
 the Trio task itself, so no abandoned thread can promote a copy after its demotion.
 """
 
+import ssl
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -123,8 +124,10 @@ class Link:
         if login.tls or login.cacert or login.cert:
             kind = redis.SSLConnection
             options |= {"ssl_certfile": login.cert, "ssl_keyfile": login.key}
-            # With an authority of their own, replicas and redis-cli do not compare names either.
-            options |= {"ssl_ca_certs": login.cacert, "ssl_check_hostname": not login.cacert}
+            # The name must be checked, for redis-py trusts the system's authorities too. Python's
+            # strictness refuses home-made authorities that Redis and redis-cli accept.
+            options |= {"ssl_ca_certs": login.cacert, "ssl_check_hostname": True}
+            options |= {"ssl_exclude_verify_flags": [ssl.VERIFY_X509_STRICT]}
         connection: redis.Connection = kind(**options)
         connection.connect()  # type: ignore[no-untyped-call]
         return connection

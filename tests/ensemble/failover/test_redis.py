@@ -80,6 +80,19 @@ async def test_a_failed_probe_says_what_redis_has_answered_but_not_the_password(
         await a.step("probe")
 
 
+async def test_a_server_with_anothers_certificate_gets_no_password(start, tmp_path, monkeypatch):
+    variables = example.secure_redis_variables(tmp_path)
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    [a] = start(1)
+    password, cacert, cert, _ = variables.values()
+    a.driver = RedisDriver(
+        f"localhost:{a.port}", Login(password=password, cacert=cacert, cert=cert)
+    )
+    with pytest.raises(StepError, match="certificate is not valid for 'localhost'"):
+        await a.step("probe")
+
+
 async def test_a_primary_that_is_dead_or_has_restarted_is_gone(start):
     [a] = start(1)
     await a.step("probe", Duty.PRIMARY)
