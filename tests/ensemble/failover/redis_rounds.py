@@ -18,6 +18,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -136,12 +137,13 @@ class Round:
         victim, target = chance.choice([primary, primary, *standbys]), chance.choice(standbys)
         has_switch, delay_s = fault == "nothing" or chance.random() < 0.6, chance.uniform(-0.2, 0.3)
         self.story.append(f"{fault} {victim.port} {seconds:.1f} s" + has_switch * ", switch")
-        injection = threading.Timer(max(delay_s, 0), getattr(self, fault), (victim, seconds))
-        injection.start()
-        if has_switch:
-            time.sleep(max(-delay_s, 0))
-            self.switch(target)
-        injection.join()
+        # The fault runs in this thread, for a process ends with the thread that has started it.
+        with ThreadPoolExecutor() as operator:
+            switch = operator.submit(self.switch, target, max(-delay_s, 0)) if has_switch else None
+            time.sleep(max(delay_s, 0))
+            getattr(self, fault)(victim, seconds)
+            if switch:
+                switch.result()
         for each in self.hosts.values():
             sidecar = each.processes[SIDECAR]
             assert sidecar.status in (None, -signal.SIGKILL), "a sidecar has exited by itself"
@@ -159,7 +161,8 @@ class Round:
         is_linked = sum("connected" in each for each in roles) == 2
         return states == ["primary", "standby", "standby"] and is_linked
 
-    def switch(self, target):
+    def switch(self, target, delay_s):
+        time.sleep(delay_s)
         count = len(self.terms)
         words = "--to", target.name, "--wait", f"{2 * self.timeout_s}s"
         done = coord_here("failover", "switch", ELECTION, *words)
