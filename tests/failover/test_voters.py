@@ -14,6 +14,7 @@ from coord.failover.rules.lineage import Course, Mark
 from coord.failover.rules.standing import Verdict, standing, status_record
 from coord.failover.rules.state import Election, Phase, Voters
 from coord.failover.znodes import RefusedError, encoded
+from tests.failover.database import REPLAYED_AGAIN
 from tests.failover.service import T
 from tests.failover.voters import Group
 
@@ -26,7 +27,7 @@ async def group(autojump_clock):
         trio.open_nursery() as nursery,
     ):
         running = Group(servers, zk, nursery)
-        nursery.start_soon(running.run)
+        nursery.start_soon(running.listen)
         yield running
         nursery.cancel_scope.cancel()
 
@@ -144,21 +145,35 @@ async def test_a_voter_that_is_not_detached_does_not_vote(group):
     assert entry in (await group.elects("bc")).database.log
 
 
-async def test_a_voter_is_detached_although_a_cut_off_step_may_not_have_connected_it(group):
+async def test_a_voter_whose_detachment_fails_does_not_vote_although_it_has_no_source(group):
+    """A statement of a step that was cut off might still connect it."""
+    a, _, c = await group.begin()
+    c.failing |= {"follow", "detach"}
+    c.database.source = None
+    a.lose_power()
+    await trio.sleep(2.5 * T)
+    assert group.ran("promote") == []
+
+
+async def test_a_standby_that_has_missed_the_vacancy_is_detached_during_the_promotion(group):
     a, b, c = await group.begin()
-    c.seconds["follow"] = T / 2
     await group.switch("b")
     await group.settle()
+    group.servers.partition(c.process.zk)
     a.seconds["promote"] = T / 10
-    await group.switch("a")
-    assert "c" in group.ran("detach")
-    assert c.database.source is not b.database
+    group.nursery.start_soon(group.switch, "a")
+    await group.until(lambda: group.ran("promote"))
+    assert c.database.source is b.database
+    group.servers.heal()
+    await group.until(lambda: "c" in group.ran("detach"), T / 10)
 
 
 async def test_a_restarted_voter_votes_only_once_it_has_replayed_all_that_it_has_acknowledged(
     group,
 ):
     a, b, c = await group.begin()
+    for _ in range(REPLAYED_AGAIN):
+        assert await group.commit(a)
     group.cut(b)
     entry = await group.commit(a)
     a.lose_power()
@@ -253,6 +268,8 @@ async def test_a_copy_that_is_no_voter_neither_acknowledges_nor_votes(group):
     group.cut(a, b, c)
     assert not await group.commit(a)
     assert d.database.log == a.database.log
+    a.database.cut_from.clear()
+    assert await group.commit(a)
     a.lose_power(), c.lose_power()
     await trio.sleep(2.5 * T)
     assert group.ran("promote") == []

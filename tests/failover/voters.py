@@ -47,6 +47,7 @@ class Driver:
         step = getattr(copy.database, name)(order)
         with time_limit(limit, f"{name} has not ended"):
             while name not in copy.failing:
+                copy.service.replicate()
                 try:
                     next(step)
                 except StopIteration as end:
@@ -95,12 +96,9 @@ class Group(Service):
         self.databases = {}
         self.copies = [Voter(self, name) for name in "abcd"]
 
-    async def run(self):
-        self.nursery.start_soon(self.listen)
-        while True:
-            await trio.sleep(TICK)
-            for each in self.databases.values():
-                each.replicate()
+    def replicate(self):
+        for each in self.databases.values():
+            each.replicate()
 
     async def begin(self, names="abc"):
         """Make a the primary, and the others its standbys. Return the copies with these names."""
@@ -109,7 +107,7 @@ class Group(Service):
             self[name].start()
         await trio.sleep(T / 10)
         await self.switch("a")
-        await trio.sleep(T)
+        await trio.sleep(T / 4)
         await self.settle()
         return [self[name] for name in names]
 
@@ -123,11 +121,13 @@ class Group(Service):
         if not (database.is_running and database.is_primary):
             return None
         written = database.write()
-        try:
-            await self.until(lambda: database.is_acknowledged(written), seconds)
-        except trio.TooSlowError:
-            return None
-        return written[-1]
+        with trio.move_on_after(seconds):
+            while True:
+                await trio.sleep(T / 50)
+                self.replicate()
+                if database.is_acknowledged(written):
+                    return written[-1]
+        return None
 
     async def view(self):
         return await operations.read(self.zk, PATH)
