@@ -6,7 +6,7 @@ With `--quick`, the correct models are searched only in their small sizes.
 import argparse
 import sys
 
-from tests.models import requests, sessions, windows
+from tests.models import requests, sessions, voters, windows
 from tests.models.checker import ABSENT, SearchResult, search
 from tests.models.configurations import (
     BROKEN,
@@ -39,13 +39,15 @@ def main() -> int:
     clean = (*CLEAN, *windows.CLEAN) if quick else (*CLEAN_AT_LENGTH, *windows.CLEAN_AT_LENGTH)
     clean += requests.CLEAN if quick else requests.CLEAN_AT_LENGTH
     clean += sessions.CLEAN if quick else sessions.CLEAN_AT_LENGTH
-    reached = (*REACHED, *sessions.REACHED)
+    clean += voters.CLEAN if quick else voters.CLEAN_AT_LENGTH
+    reached = (*REACHED, *sessions.REACHED, *voters.REACHED)
     for model in (*clean, *reached):
         found = search(model, is_long=not quick)
         surprises += found.broken != (0 if model in reached else None)
         print(line(str(model), found), flush=True)
         print("" if model in reached else found.trace, end="", flush=True)
-    for fault in (*BROKEN, *BROKEN_CHANGES, *windows.BROKEN, *requests.BROKEN, *sessions.BROKEN):
+    broken = (*BROKEN, *BROKEN_CHANGES, *windows.BROKEN, *requests.BROKEN, *sessions.BROKEN)
+    for fault in (*broken, *voters.BROKEN):
         found = search(fault.model)
         surprises += found.broken != fault.breaks
         print(line(str(fault), found), flush=True)

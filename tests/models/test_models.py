@@ -1,14 +1,14 @@
 """The model checker spin accepts the correct Promela models, and finds the bugs in broken ones.
 
-The models cover consensus, the fast path and sessions. These tests search a few small instances of
-each kind. `python -m tests.models` searches larger ones and all bugs. With `--quick` it searches
-all the small ones instead of the larger.
+The models cover consensus, the fast path, sessions and fail-overs. These tests search a few small
+instances of each kind. `python -m tests.models` searches larger ones and all bugs. With `--quick`
+it searches all the small ones instead of the larger.
 """
 
 import pytest
 
 from tests.faults.catalog import listed_faults
-from tests.models import requests, sessions, windows
+from tests.models import requests, sessions, voters, windows
 from tests.models.checker import ABSENT, PromelaModel, SearchResult, search
 from tests.models.configurations import (
     BROKEN,
@@ -30,7 +30,9 @@ def searched(model: PromelaModel) -> SearchResult:
 
 
 @pytest.mark.parametrize(
-    "model", [CLEAN[1], CLEAN[-1], windows.CLEAN[-1], requests.CLEAN[0], *sessions.CLEAN], ids=str
+    "model",
+    [CLEAN[1], CLEAN[-1], windows.CLEAN[-1], requests.CLEAN[0], *sessions.CLEAN, voters.CLEAN[0]],
+    ids=str,
 )
 def test_no_run_breaks_an_invariant(model):
     found = searched(model)
@@ -58,6 +60,11 @@ def test_each_planted_fault_of_sessions_is_planted_and_caught_in_the_real_code_t
     assert macros - set(sessions.EVERYTHING.split()) == sessions.CAUGHT_IN_THE_CODE.keys()
     catchers = {fault.test.partition("::")[2] for fault in listed_faults()}
     assert {name for names in sessions.CAUGHT_IN_THE_CODE.values() for name in names} <= catchers
+
+
+@pytest.mark.parametrize("fault", voters.BROKEN[::2], ids=str)
+def test_voters_lose_an_acknowledged_write_without_a_rule(fault):
+    assert searched(fault.model).broken == fault.breaks
 
 
 def test_the_correct_model_reaches_the_states_that_it_is_about():
