@@ -2,7 +2,6 @@
 
 import os
 import shlex
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -51,7 +50,7 @@ def _voters(text: str) -> tuple[str, ...]:
     return names
 
 
-def _copy(name: str, options: dict[str, Any]) -> "Copy":
+def _copy(name: str, options: dict[str, Any], actor: str) -> "Copy":
     """Find the server on this host, or exit."""
     if not Path("/proc/self/cwd").exists():
         give_up("this command needs Linux, to find the server's processes", REFUSED)
@@ -61,9 +60,9 @@ def _copy(name: str, options: dict[str, Any]) -> "Copy":
     with explained({ValueError: (WRONG, str)}):
         port, start = address_of(name)[1], tuple(options["pgstart"])
         server = Server(debian.find(port, options["pgdata"], options["pgbin"], start))
-    with suppress(RuntimeError):  # the user has no home
-        os.environ.setdefault("PGPASSFILE", str(Path(f"~{server.owner()}/.pgpass").expanduser()))
-    return Copy(name, server, options["user"], replication)
+    if home := server.home():
+        os.environ.setdefault("PGPASSFILE", str(home / ".pgpass"))
+    return Copy(name, server, options["user"], replication, actor=actor)
 
 
 @click.group(cls=Group)
@@ -95,7 +94,7 @@ def run(*, hosts: str, path: str, data: str, timeout: float, **options: Any) -> 
             " or --async (ASYNC=yes), with which a fail-over may lose the last commits."
         )
     memory = first_memory(data, timeout, voters=voters)
-    run_sidecar(hosts, path, memory, PostgresDriver(_copy(data, options), voters))
+    run_sidecar(hosts, path, memory, PostgresDriver(_copy(data, options, "sidecar"), voters))
 
 
 @postgres.command()
@@ -112,7 +111,7 @@ def rewind(*, data: str, primary: str, **options: Any) -> None:
 
     Exit status: 0 done, or the copy has not diverged; 1 refused, or failed; 2 wrong usage.
     """
-    copy = _copy(data, options)
+    copy = _copy(data, options, "rewind")
     with explained({StepError: (REFUSED, f"{data} is not rewound: {{}}".format)}):
         is_rewound = trio.run(rewind_on_request, copy, primary)
     warn(f"{data} is rewound" if is_rewound else f"{data} has not diverged, so nothing was done")

@@ -21,10 +21,9 @@ _RARELY: Final = "1h"
 _RELOAD_S: Final = 3
 _PARTIAL_RECORD_S: Final = 0.5
 """A replay that stays short of what it has received, so long after a wake-up, has half a record."""
-_APPLICATION: Final = "coord sidecar"
-_END_EARLIER_STEPS: Final = f"""
+_END_EARLIER_STEPS: Final = """
 select count(pg_terminate_backend(pid)) from pg_stat_activity
-where application_name = '{_APPLICATION}' and pid <> pg_backend_pid()"""
+where application_name = current_setting('application_name') and pid <> pg_backend_pid()"""
 # Only a wait for a lock tells which queries are in the way. pg_blocking_pids ignores the replay.
 _END_HINDERING_QUERIES: Final = """
 select pg_terminate_backend(query.pid) from pg_stat_activity query, pg_stat_activity replay
@@ -41,11 +40,14 @@ end"""
 class Copy:
     """The server on this host. No method limits its time."""
 
-    def __init__(self, name: str, server: Server, user: str, replication: Words) -> None:
+    def __init__(
+        self, name: str, server: Server, user: str, replication: Words, *, actor: str = "sidecar"
+    ) -> None:
+        """`actor` names the connection. It ends the earlier connections of that name."""
         self.name, self.server, self.folder = name, server, server.folder
         self.login = {"user": user, "dbname": "postgres", "application_name": "coord"}
         self.sources = Sources(server.folder, user, replication)
-        self.link = Link(name, self.login | {"application_name": _APPLICATION})
+        self.link = Link(name, self.login | {"application_name": f"coord {actor}"})
 
     @property
     def is_aside(self) -> bool:
@@ -58,6 +60,7 @@ class Copy:
         A diverged server that has heard of a newer timeline refuses to start. *Aside*, it ignores
         such timelines. It can then be judged and rewound, but neither vote nor follow.
         """
+        self.server.refuse_if_unfit_to_start()
         await self.server.stop(0, 0)  # processes that have outlived a crash prevent a start
         if is_aside:
             self.sources.keep_name(self.folder.setting("primary_conninfo") or "")
@@ -104,11 +107,18 @@ class Copy:
         """Make a replay that is out of WAL look again at once."""
         await self.link.ask("select pg_reload_conf()")
 
-    async def configure(self, state: State, *, source: str, demand: str | None = None) -> None:
+    async def configure(
+        self, state: State, *, source: str | None = None, demand: str | None = None
+    ) -> None:
         """Store the source and the demand for acknowledgements, and wait until they are in use."""
-        settings: dict[str, str | None] = {}
+        settings = {} if source is None else self._changes_for(source, state)
         if demand not in (None, state.demand):
             settings["synchronous_standby_names"] = demand
+        if settings:
+            await self._alter(settings)
+
+    def _changes_for(self, source: str, state: State) -> dict[str, str | None]:
+        settings: dict[str, str | None] = {}
         # A replay that keeps asking a slow archive would never be seen at rest.
         must_rest = state.has_archive and state.is_standby and not source
         if must_rest != (state.retry_interval == _RARELY):
@@ -117,8 +127,7 @@ class Copy:
         if source != state.source or self.folder.setting("primary_conninfo") != source:
             self.sources.keep_name(state.source)
             settings["primary_conninfo"] = source
-        if settings:
-            await self._alter(settings)
+        return settings
 
     async def disconnect(self) -> State:
         """Leave the source, also for the time after a restart."""

@@ -12,7 +12,7 @@ from coord.failover.postgres.copy import Copy
 from coord.failover.postgres.facts import State
 from coord.failover.postgres.folder import PROMOTING, REWOUND, STANDBY
 from coord.failover.postgres.following import Follower
-from coord.failover.postgres.link import Link, is_refused
+from coord.failover.postgres.link import Link, listens
 from coord.failover.postgres.polling import Polling
 from coord.failover.postgres.rewinding import HopelessError
 from coord.failover.postgres.source import demand_for
@@ -69,7 +69,7 @@ class PostgresDriver:
         with self._limit(timing.SHORT_LIMIT, order):
             state = await self._state()
             self._demand_duty(order, state)
-            if is_due or order.duty is Duty.EITHER or self._flaws:
+            if is_due or self._flaws:
                 await self._examine(order)
         self._demand_recovered(order, state)
         found = self._flaws
@@ -114,9 +114,10 @@ class PostgresDriver:
                 return
             copy.link.close()
             is_orderly = await copy.server.stop(FAST_STOP * seconds, IMMEDIATE_STOP * seconds)
-            if not await is_refused(copy.name):
+        with trio.move_on_after(FENCE_LIMIT * seconds):
+            if await listens(copy.name):
                 raise StepError(
-                    f"a server may listen at {copy.name}, but none runs in {copy.folder.path}."
+                    f"a server listens at {copy.name}, but none runs in {copy.folder.path}."
                     " Stop it, or set PGDATA"
                 )
         # A copy that cannot start takes no writes either, and must not hold up the election.
@@ -132,13 +133,14 @@ class PostgresDriver:
         if self._follower is None or self._follower.token != order.token:
             self._follower = Follower(copy, order)
             self._failed_rewinds, self._rewind_at = 0, -math.inf
-        with self._limit(timing.LONG_LIMIT, order, f"or at {order.primary} has not answered"):
+        self._follower.order = order  # T may have changed
+        with self._limit(timing.LONG_LIMIT, order):
             await self._revive(order)
             try:
                 state = await self._state()
-            except StepError as error:
-                if error.cause is Cause.STARTING and copy.folder.has(REWOUND):
-                    copy.store_source(order.primary)  # its first source may have lost its term
+            except StepError:
+                if copy.folder.has(REWOUND):
+                    await self._follower.lead_rewound_copy()
                 raise
             self._demand_duty(order, state)
             try:
@@ -162,11 +164,10 @@ class PostgresDriver:
 
     async def stay(self, order: Order) -> None:
         """Rule 16: make a commit that waits for another voter."""
-        with time_limit(timing.SHORT_LIMIT * order.timeout, "no voter has acknowledged a commit"):
-            state = await self._state()
-            if state.is_standby or not _has_demand(order, state):
-                raise StepError("PostgreSQL is no longer the primary of its term")
-            await self._copy.link.ask(_TEST_COMMIT)
+        state = await self._state()
+        if state.is_standby or not _has_demand(order, state):
+            raise StepError("PostgreSQL is no longer the primary of its term")
+        await self._copy.link.ask(_TEST_COMMIT)
 
     async def rewind(self, order: Order) -> None:
         """Rule 17: rewind the copy. Each attempt stops it, so the pauses between them grow."""
@@ -180,8 +181,8 @@ class PostgresDriver:
         finally:
             pause = min(2 ** (self._failed_rewinds - 1), REWIND_PAUSE_MAX) * order.timeout
             self._rewind_at, self._has_started = trio.current_time() + pause, True
-        with trio.move_on_after(START_LIMIT * order.timeout):
-            await self._copy.server.until_ready()
+            with trio.move_on_after(START_LIMIT * order.timeout):
+                await self._copy.server.until_ready()
 
     def _limit(
         self, share: float, order: Order, overdue: str = "has not answered"
@@ -215,6 +216,9 @@ class PostgresDriver:
     async def _examine(self, order: Order) -> None:
         is_voter = self._may_become_voter or _is_voter(order)
         found = await flaws.flaws_of(self._copy, is_voter=is_voter)
+        if order.duty is Duty.EITHER:  # or the first primary's commits might wait for ever
+            with trio.move_on_after(FENCE_LIMIT * order.timeout):
+                found += filter(None, [await flaws.flaw_of_logins(self._copy)])
         if not self._is_unit_fit:
             flaw = await flaws.flaw_of_unit(self._copy.server.installation.unit)
             found += filter(None, [flaw])
@@ -240,8 +244,7 @@ class PostgresDriver:
         if copy.is_aside:
             raise StepError("it was started without its newer timelines: restart its sidecar")
         demand = demand_for(order.voters, order.name, token, state.demand)
-        # At an unused PATH, the copy may still need its source's last WAL.
-        await copy.configure(state, source=state.source, demand=demand)
+        await copy.configure(state, demand=demand)
         if state.is_standby:
             copy.folder.write(PROMOTING)
             await copy.link.ask("select case when pg_is_in_recovery() then pg_promote(false) end")
@@ -275,7 +278,7 @@ class PostgresDriver:
         if not (status := server.status()) or not folder.has(STANDBY) or folder.has(PROMOTING):
             return False
         with trio.move_on_after(FENCE_LIMIT * order.timeout):
-            return status == "starting" or (await server.control_state()).endswith("recovery")
+            return status == "starting" or (await server.control()).state.endswith("recovery")
         return False
 
     async def _start(self, *, is_aside: bool = False) -> None:
@@ -286,10 +289,9 @@ class PostgresDriver:
         """Start a standby that has crashed, which Debian's unit does not. A stopped one stays."""
         server, now = self._copy.server, trio.current_time()
         self._dead_since = math.inf if server.postmaster() else min(self._dead_since, now)
-        if now > self._dead_since + REVIVAL * order.timeout:
-            state = await server.control_state()
-            if self._has_started or state.startswith("in "):
-                await self._start(is_aside=self._has_started and bool(order.primary))
+        is_due = now > self._dead_since + REVIVAL * order.timeout
+        if is_due and (self._has_started or (await server.control()).state.startswith("in ")):
+            await self._start(is_aside=self._has_started and bool(order.primary))
 
 
 def _is_voter(order: Order) -> bool:

@@ -23,6 +23,8 @@ _STATE: Final = f"""
 select json_build_object(
     'source', current_setting('primary_conninfo'),
     'receiver', max(pid) filter (where backend_type = 'walreceiver'),
+    'is_receiver_steady', coalesce(max(backend_start) filter (where backend_type = 'walreceiver')
+        < now() - interval '0.25 s', false),
     'replay_wait', coalesce(max(wait_event) filter (where backend_type = 'startup'), ''))
 from pg_stat_get_activity(null);
 select json_build_object(
@@ -58,6 +60,8 @@ class State:
     """`primary_conninfo`. A user's own may hold a password."""
     receiver: int | None
     """The pid of the process that receives WAL."""
+    is_receiver_steady: bool
+    """A receiver that asks for WAL that is gone also says that it streams, for a moment."""
     streamed_timeline: int | None
     """None unless WAL is streamed to it."""
     replay_wait: str
@@ -137,7 +141,13 @@ async def _lineage(link: Link, timeline: int) -> Lineage:
 
 def history_in(text: str, timeline: int) -> tuple[Timeline, ...]:
     """Decode a timeline's history file, which has each earlier timeline with its end."""
-    lines = re.findall(r"^\s*(\d+)\s+([0-9A-F]+)/([0-9A-F]+)", text, re.MULTILINE)
-    numbers = [*(int(number) for number, _, _ in lines), timeline]
-    begins = [0, *(int(high, 16) << 32 | int(low, 16) for _, high, low in lines)]
+    lines = re.findall(r"^\s*(\d+)\s+([0-9A-F]+/[0-9A-F]+)", text, re.MULTILINE)
+    numbers = [*(int(number) for number, _ in lines), timeline]
+    begins = [0, *(position_in(end) for _, end in lines)]
     return tuple(map(Timeline, numbers, begins, strict=True))
+
+
+def position_in(lsn: str) -> int:
+    """Decode a position such as 1/6B374D8."""
+    high, _, low = lsn.partition("/")
+    return int(high, 16) << 32 | int(low, 16)

@@ -2,12 +2,14 @@
 
 import subprocess
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Final
 
 import trio
 
+from coord.failover.driver import StepError
 from coord.failover.postgres.copy import Copy
+from coord.failover.postgres.link import Link
 
 _VERSION_MIN: Final = 15
 _SETTINGS: Final = """
@@ -49,6 +51,33 @@ def cure_for_rewinds(settings: Mapping[str, str]) -> str:
     if "on" not in (settings["wal_log_hints"], settings["data_checksums"]):
         return "set wal_log_hints = on"
     return "" if settings["full_page_writes"] == "on" else "set full_page_writes = on"
+
+
+async def flaw_of_logins(copy: Copy) -> str:
+    """Return "" unless a standby's present source refuses the logins that it is going to get."""
+    senders = await copy.link.ask(
+        """select sender_host || ':' || sender_port from pg_stat_wal_receiver
+        where status = 'streaming' and sender_host !~ '^[/@]'"""
+    )
+    for [source] in senders:
+        try:
+            with closing(Link(source, copy.login)) as link:
+                await link.ask("select")
+        except StepError as error:
+            return f"{error}. Check the password file and pg_hba.conf"
+        return await refusal_of_replication(copy, source)
+    return ""
+
+
+async def refusal_of_replication(copy: Copy, source: str) -> str:
+    """Log in as the standby does, and return why that fails, or ""."""
+    login = copy.sources.login() | {"replication": "true", "application_name": "coord"}
+    try:
+        with closing(Link(source, login)) as link:
+            await link.ask("IDENTIFY_SYSTEM")
+    except StepError as error:
+        return f"{error}. Check REPLICATION, the password file and pg_hba.conf"
+    return ""
 
 
 async def flaw_of_unit(unit: str) -> str:

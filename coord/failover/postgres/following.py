@@ -4,13 +4,14 @@ A standby first connects under a name that no commit waits for. A voter gets its
 only once it has replayed the term's mark.
 """
 
-from contextlib import closing
+import math
+from contextlib import AbstractContextManager, closing
 from typing import Final
 
 import trio
 
 from coord.failover.driver import Order, StepError, time_limit
-from coord.failover.postgres import facts, rewinding
+from coord.failover.postgres import facts, flaws, rewinding
 from coord.failover.postgres.copy import Copy
 from coord.failover.postgres.facts import State
 from coord.failover.postgres.link import Link
@@ -31,7 +32,7 @@ class Follower:
     """Follows the primary of one term."""
 
     def __init__(self, copy: Copy, order: Order) -> None:
-        self._copy, self._order, self.token = copy, order, order.token or 0
+        self._copy, self.order, self.token = copy, order, order.token or 0
         self._is_voter = order.voters is not None and order.name in order.voters.names
         self._primary: Lineage | None = None
         self._admitted = ""
@@ -40,17 +41,41 @@ class Follower:
 
     async def follow(self, state: State) -> None:
         """Return once the standby streams, and belongs to the primary's history."""
+        self._copy.sources.keep_name(state.source)
         if self._is_done(state):
             return
         await self._admit(state)
-        with trio.move_on_after(timing.SHORT_LIMIT * self._order.timeout):
+        with trio.move_on_after(timing.SHORT_LIMIT * self.order.timeout):
             await self._catch_up()
             return
-        raise await self._hindrance()
+        state = await self._copy.state()
+        with self._limit_for_primary():
+            raise await self._hindrance(state)
+
+    async def lead_rewound_copy(self) -> None:
+        """Give this primary to a copy that takes no connections until it has caught up.
+
+        The primary from which it was rewound may have lost its term.
+        """
+        copy, name = self._copy, self.order.primary
+        control = await copy.server.control()
+        with self._limit_for_primary():
+            primary = await facts.lineage_of_primary(name, copy.login)
+        numbers = [each.number for each in primary.history]
+        ends = dict(
+            zip(numbers, [*(each.begin for each in primary.history[1:]), math.inf], strict=True)
+        )
+        if control.least_position > ends.get(control.least_timeline, 0):
+            raise HopelessError(copy, name, f"after its rewind it needs WAL that {name} lacks")
+        copy.store_source(name)
+
+    def _limit_for_primary(self) -> AbstractContextManager[None]:
+        silence = f"PostgreSQL at {self.order.primary} has not answered"
+        return time_limit(timing.SHORT_LIMIT * self.order.timeout, silence)
 
     def _wanted(self, state: State) -> tuple[str, str]:
         """Return the source and the demand of a standby in this state."""
-        order, name = self._order, ""
+        order, name = self.order, ""
         if order.voters and self._is_voter and state.mark == self.token:
             name = voter_name(order.voters, order.name, self.token)
         # A demand that is first made in a promotion could come too late for the first commits.
@@ -58,7 +83,9 @@ class Follower:
         return self._copy.sources.text(order.primary, name), demand
 
     def _is_done(self, state: State) -> bool:
-        if not state.streamed_timeline or (state.source, state.demand) != self._wanted(state):
+        if not (state.streamed_timeline and state.is_receiver_steady):
+            return False
+        if (state.source, state.demand) != self._wanted(state):
             return False
         if state.mark == self.token:
             return True
@@ -69,13 +96,14 @@ class Follower:
 
     async def _admit(self, state: State) -> None:
         """Raise StepError unless the standby may connect."""
-        copy, order = self._copy, self._order
+        copy, order = self._copy, self.order
         is_new = self._admitted != state.started
         if must_rest := is_new and self._is_voter and state.mark != self.token:
             with time_limit(timing.LAG_MAX * order.timeout, "it still replays its own WAL"):
                 await copy.come_to_rest()
         own = await facts.lineage_of_standby(order.name, copy.login)
-        self._primary = primary = await facts.lineage_of_primary(order.primary, copy.login)
+        with self._limit_for_primary():
+            self._primary = primary = await facts.lineage_of_primary(order.primary, copy.login)
         if order.voters and primary.newest_mark.token != self.token:
             raise StepError(f"{order.primary} lacks the mark of its term, and is not followed")
         # A standby that catches up passes the beginning of each timeline before its mark.
@@ -92,7 +120,7 @@ class Follower:
         self._admitted = state.started
 
     async def _verdict(self, own: Lineage, primary: Lineage) -> StepError:
-        copy, order = self._copy, self._order
+        copy, order = self._copy, self.order
         why = f"it has diverged: {lineage.divergence(own, primary, order.voters)}"
         course = lineage.course(own, primary, self.token, order.voters)
         if course is Course.REBUILD:
@@ -135,10 +163,9 @@ class Follower:
             elif self._is_voter or not state.streamed_timeline:  # commits may wait for it
                 await copy.end_hindering_queries()
 
-    async def _hindrance(self) -> StepError:
+    async def _hindrance(self, state: State) -> StepError:
         """Find out why the standby does not follow. PostgreSQL says that only in its log."""
-        copy, primary = self._copy, self._order.primary
-        state = await copy.state()
+        copy, primary = self._copy, self.order.primary
         with closing(Link(primary, copy.login)) as link:
             [[oldest]] = await link.ask(_OLDEST_WAL)
         if state.position < int(oldest):
@@ -148,10 +175,6 @@ class Follower:
             return HopelessError(copy, primary, why)
         if state.streamed_timeline:
             return StepError(f"it has yet to replay the promotion of {primary}")
-        login = copy.sources.login() | {"replication": "true", "application_name": "coord"}
-        with closing(Link(primary, login)) as link:
-            try:
-                await link.ask("IDENTIFY_SYSTEM")
-            except StepError as error:
-                return StepError(f"{error}. Check REPLICATION, the password file and pg_hba.conf")
+        if refusal := await flaws.refusal_of_replication(copy, primary):
+            return StepError(refusal)
         return StepError(f"it does not stream from {primary}. If that lasts, see PostgreSQL's log")

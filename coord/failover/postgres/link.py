@@ -52,8 +52,9 @@ class Link:
             return await self._exchange(statements)
         except psycopg.OperationalError as error:
             said = " ".join(str(error).split("\n\t", maxsplit=1)[0].split())
-        if await is_refused(self._name):
-            raise StepError(f"nothing listens at {self._name}: start PostgreSQL", Cause.GONE)
+        if await listens(self._name) is False:
+            cure = "start PostgreSQL, or see its log"
+            raise StepError(f"nothing listens at {self._name}: {cure}", Cause.GONE)
         raise StepError(f"the connection to PostgreSQL at {self._name} has failed: {said}")
 
     def close(self) -> None:
@@ -128,13 +129,13 @@ async def _resolved(name: str) -> dict[str, str]:
     return words | {"host": ",".join(hosts), "hostaddr": ",".join(addresses)}
 
 
-async def is_refused(name: str) -> bool:
-    """Whether nothing listens at a copy's port. libpq tells that only in words."""
+async def listens(name: str) -> bool | None:
+    """Whether a copy's port is open; None if it is out of reach. libpq tells only in words."""
     try:
         stream = await trio.open_tcp_stream(*address_of(name))
     except OSError as error:
         cause = error.__cause__
         causes = cause.exceptions if isinstance(cause, ExceptionGroup) else [cause]
-        return all(isinstance(each, ConnectionRefusedError) for each in causes)
+        return False if all(isinstance(each, ConnectionRefusedError) for each in causes) else None
     await trio.aclose_forcefully(stream)
-    return False
+    return True

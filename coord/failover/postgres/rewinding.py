@@ -75,17 +75,19 @@ async def rewind(copy: Copy, primary: str) -> None:
     with time_limit(_SILENCE_S, f"PostgreSQL at {copy.name} has not answered"):
         settings = await refuse_if_unfit(copy, primary, "it has diverged")
         state = await copy.disconnect()
+    own_files = _own_files(copy)
     options = [f"--config-file={settings['config_file']}", "--no-ensure-shutdown"]
     options += ["--restore-target-wal"] if state.has_archive else []
-    # Until then, the primary's control file may show the timeline before its promotion.
+    # pg_rewind trusts the control files. Without a checkpoint, the primary's may show the timeline
+    # before its promotion, and the standby's may omit the last records.
     with (
-        time_limit(_CHECKPOINT_S, f"the checkpoint of {primary} has not ended"),
+        time_limit(_CHECKPOINT_S, f"the checkpoint of {primary} or {copy.name} has not ended"),
         closing(Link(primary, {**copy.login, **_patience(_SILENCE_S)})) as link,
     ):
         await link.ask("checkpoint")
+        await copy.link.ask("checkpoint")
     with folder.rewinding() as file:
         try:
-            own_files = _own_files(copy)
             copy.link.close()
             await copy.server.stop(math.inf, 0)
             await _run(copy, primary, file, _SILENCE_S, "--dry-run", *options)

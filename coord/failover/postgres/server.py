@@ -6,12 +6,13 @@ import subprocess
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import trio
 
 from coord.failover.driver import StepError
 from coord.failover.postgres.debian import Installation
+from coord.failover.postgres.facts import position_in
 from coord.failover.postgres.folder import PROMOTING, STANDBY, Folder, Rewind
 from coord.failover.postgres.polling import Polling
 from coord.host import unix
@@ -19,9 +20,18 @@ from coord.host import unix
 _NAMES: Final = ("postgres\n", "postmaster\n")
 _STATUS_LINE: Final = 7
 """The line of postmaster.pid that says `starting`, `ready`, `standby` or `stopping`."""
-_STATE_LABEL: Final = "Database cluster state:"
 _START_S: Final = 1
 """How long the command that starts the server is watched for a failure. It may run on."""
+
+
+class Control(NamedTuple):
+    """What the control file says, also of a server that does not run."""
+
+    state: str
+    """Such as `shut down`, `in production` or `in archive recovery`."""
+    least_timeline: int
+    least_position: int
+    """A standby takes connections only once it has replayed so far, on `least_timeline`."""
 
 
 class Server:
@@ -50,13 +60,19 @@ class Server:
         lines = self.folder.read("postmaster.pid").decode(errors="replace").splitlines()
         return "".join(lines[_STATUS_LINE : _STATUS_LINE + 1]).strip() or "starting"
 
-    async def control_state(self) -> str:
-        """Return the state in the control file, such as `shut down`; "" if it cannot be read."""
-        with suppress(StepError):
-            for line in (await self.run("pg_controldata")).splitlines():
-                if line.startswith(_STATE_LABEL):
-                    return line.removeprefix(_STATE_LABEL).strip()
-        return ""
+    async def control(self) -> Control:
+        """Read the control file. If that fails, the state is ""."""
+        with suppress(StepError, KeyError):
+            lines = (
+                each.partition(":") for each in (await self.run("pg_controldata")).splitlines()
+            )
+            fields = {label: value.strip() for label, _, value in lines}
+            return Control(
+                fields["Database cluster state"],
+                int(fields["Min recovery ending loc's timeline"]),
+                position_in(fields["Minimum recovery ending location"]),
+            )
+        return Control("", 0, 0)
 
     def send(self, number: int, pid: int | None = None) -> None:
         """Send a signal to one of the server's processes, by default to its first."""
@@ -81,18 +97,22 @@ class Server:
                 self.send(unix.SIGKILL, pid)
         return is_orderly
 
-    async def start(self) -> None:
-        """Have the stopped server started as a standby. It may not answer yet."""
+    def refuse_if_unfit_to_start(self) -> None:
+        """Leave a folder alone that is being filled or rewound, or is only a mount point."""
         if self.folder.rewind() is not Rewind.NONE:
             raise StepError("it must not start before its rewind has ended")
         if not self.folder.has("global/pg_control"):
             raise StepError(f"{self.folder.path} has no database: mount its volume, or rebuild it")
+
+    async def start(self) -> None:
+        """Have the stopped server started as a standby. It may not answer yet."""
+        self.refuse_if_unfit_to_start()
         self.folder.write(STANDBY)
         self.folder.remove(PROMOTING)
         command = self.installation.start
         try:
             process = await trio.lowlevel.open_process(
-                command, stdin=subprocess.DEVNULL, **_apart()
+                command, stdin=subprocess.DEVNULL, **self._apart()
             )
         except OSError as error:
             raise StepError(f"{command[0]} cannot be run: {error.strerror}. Mend PGSTART") from None
@@ -131,15 +151,26 @@ class Server:
             return self.folder.path.owner()
         return "postgres"
 
+    def home(self) -> Path | None:
+        """Return the home folder of the server's user."""
+        with suppress(RuntimeError):
+            return Path(f"~{self.owner()}").expanduser()
+        return None
+
+    def _apart(self) -> dict[str, Any]:
+        """Return the options of a process without the sidecar's signals and logins."""
+        hidden = ("COORD_", "REPLICATION")
+        variables = {key: value for key, value in os.environ.items() if not key.startswith(hidden)}
+        if home := self.home():  # libpq gives up TLS if it cannot look into its HOME
+            variables["HOME"] = str(home)
+        return {"env": variables, "cwd": "/", "start_new_session": True}
+
     def _as_owner(self) -> dict[str, Any]:
-        options, owner = _apart(), self.folder.path.stat()
+        options, owner = self._apart(), self.folder.path.stat()
         options["env"]["LC_ALL"] = "C"
         if unix.geteuid() == 0:
-            options |= {"user": owner.st_uid, "group": owner.st_gid, "extra_groups": []}
-            with suppress(KeyError):
-                user = unix.getpwuid(owner.st_uid)
-                options["extra_groups"] = unix.getgrouplist(user.pw_name, user.pw_gid)
-                options["env"]["HOME"] = user.pw_dir  # libpq gives up TLS if it cannot look there
+            groups = unix.getgrouplist(self.owner(), owner.st_gid)
+            options |= {"user": owner.st_uid, "group": owner.st_gid, "extra_groups": groups}
         return options
 
     async def _ends(self, number: int, seconds: float) -> bool:
@@ -161,10 +192,3 @@ class Server:
             if is_postgres and self._place:
                 return os.path.samestat(Path(f"/proc/{pid}/cwd").stat(), self._place)
         return False
-
-
-def _apart() -> dict[str, Any]:
-    """Return the options of a process that gets neither the sidecar's signals nor its logins."""
-    hidden = ("COORD_", "REPLICATION")
-    variables = {key: value for key, value in os.environ.items() if not key.startswith(hidden)}
-    return {"env": variables, "cwd": "/", "start_new_session": True}
