@@ -44,6 +44,11 @@ def coord(monkeypatch):
         (["run", "/", "--data=a", *HOOKS], "PATH must be below /"),
         (["redis", "run", "/db", "--data=a"], "write IP:PORT"),
         (["redis", "run", "/db", "--data=a:1", f"--key={__file__}"], "--key needs --cert"),
+        (["postgres", "run", "/db", "--data=a:1"], "Give either --voters"),
+        (["postgres", "run", "/db", "--data=a:1", "--async", "--voters=a:1 b:1 c:1"], "either"),
+        (["postgres", "run", "/db", "--data=a:1", "--voters=a:1 b:1 b:1"], "exactly 3 different"),
+        (["postgres", "run", "/db", "--data=a:1", "--voters=a b c"], "write IP:PORT"),
+        (["postgres", "rewind", "--data=a:1", "--pgdata=/a", "--pgbin=/", "b:1"], "set PGBIN"),
         (["switch", "/db", "--force"], "--force needs --to"),
     ],
 )
