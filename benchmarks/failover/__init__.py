@@ -1,13 +1,13 @@
-"""Puts Redis beside Sentinel, PostgreSQL and a virtual IP through faults, with `coord failover`.
+"""Puts Redis beside Sentinel, PostgreSQL beside Patroni, and a virtual IP through faults.
 
-    python3 -m benchmarks failover [--services redis sentinel postgres address] [--runs 3]
+    python3 -m benchmarks failover [--services redis sentinel postgres patroni address] [--runs 3]
 
 It needs root. Each service runs on three hosts, which are network namespaces, with the scripts of
 docs/examples/failover and a timeout of 10 s. A client writes every 20 ms. Each row shows the
 longest time without an acknowledged write in each run, and the acknowledged writes that were lost.
 
-The exit status is 1 for a write lost in a switch, a needless fail-over, an address at two hosts, or
-a service that does not return.
+The exit status is 1 for a write lost in a switch or by voters, a needless fail-over, an address at
+two hosts, or a service that does not return.
 """
 
 import logging
@@ -15,7 +15,7 @@ import os
 import sys
 from collections.abc import Sequence
 
-from benchmarks.failover import address, postgres, redis
+from benchmarks.failover import address, patroni, postgres, redis
 from benchmarks.failover.lab import running_lab
 from benchmarks.sites.network import namespaces_missing
 from tests.support.failover_hosts import missing
@@ -26,6 +26,7 @@ SERVICES = {
     "redis": redis.with_sidecars,
     "sentinel": redis.with_sentinel,
     "postgres": postgres.trial,
+    "patroni": patroni.trial,
     "address": address.trial,
 }
 

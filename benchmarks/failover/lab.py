@@ -140,13 +140,13 @@ class Lab:
 
 
 @contextmanager
-def running_lab(runs: int) -> Iterator[Lab]:
+def running_lab(runs: int, replica_count: int = 3) -> Iterator[Lab]:
     """Run the replicas and the empty hosts in a network of their own, and set COORD_HOSTS."""
     with TemporaryDirectory() as name, own_loopback(), ExitStack() as stack:
         folder = Path(name)
         folder.chmod(0o755)  # for the user postgres
         sh(f"ip link add hub type bridge; ip address add {HUB}/24 dev hub; ip link set hub up")
-        replicas = stack.enter_context(Replicas(folder / "coord", tick_ms=TICK_MS))
+        replicas = stack.enter_context(Replicas(folder / "coord", replica_count, tick_ms=TICK_MS))
         for variable in [each for each in os.environ if each.startswith("COORD_")]:
             del os.environ[variable]  # they could lead the commands to other servers
         os.environ["COORD_HOSTS"] = replicas.hosts.replace("127.0.0.1", HUB)

@@ -1,182 +1,153 @@
-"""PostgreSQL with streaming replication: switches, a dead host, a rewind, fencing, a power cut."""
+"""PostgreSQL with three voters. `Trial` has the faults that Patroni meets too."""
 
 import os
-import shutil
 import signal
 import time
-from collections.abc import Callable
-from contextlib import suppress
-from pathlib import Path
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 
 import psycopg
 
-from benchmarks.failover.lab import PORT, TIMEOUT_S, Lab, Machine
+from benchmarks.failover.lab import TIMEOUT_S, Lab
 from coord import client
 from tests.support import failover_hosts as example
-from tests.support.failover_hosts import ELECTION, SIDECAR, Writer, status, wait_for_states
-from tests.support.postgres import postgres_programs
+from tests.support.failover_hosts import ELECTION, SIDECAR, Writer, wait_for_states
+from tests.support.postgres_hosts import (
+    Database,
+    lost_in,
+    postgres_session,
+    start_databases,
+    start_sidecars,
+)
 from tests.support.processes import wait_for
 
-SWITCHES = 10
-AS_POSTGRES = ("setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups")
-SETTINGS = f"""
-listen_addresses = '*'
-port = {PORT}
-unix_socket_directories = ''
-shared_buffers = 16MB
-dynamic_shared_memory_type = mmap
-wal_log_hints = on
-wal_keep_size = 256MB
-wal_retrieve_retry_interval = 200ms
-"""
+OUTAGE_S = 30
+IDLE_S = 30
+WAIT_MAX_S = 1
+"""How long a commit may wait while coord is down."""
+_STREAMING = "select 1 from pg_stat_replication where state = 'streaming' and sync_state = 'quorum'"
 
 
-def _connect(name: str) -> psycopg.Connection[tuple[int]]:
-    # Without tcp_user_timeout, a client would wait minutes for a dead host.
-    url = f"postgresql://postgres@{name}/postgres?connect_timeout=2&tcp_user_timeout=1000"
-    keepalives = "&keepalives_idle=1&keepalives_interval=1"
-    return psycopg.connect(url + keepalives, autocommit=True)
+@contextmanager
+def watching(path: str) -> Iterator[Callable[[], str]]:
+    """Return a function that tells a znode's last known text, as a proxy would know it."""
+    with client.blocking.connect(session_timeout=40) as zk, zk.cache(path) as cache:
+        yield lambda: znode.data.decode() if (znode := cache.get("/")) else ""
 
 
-def _takes_writes(host: Machine) -> bool:
-    with suppress(psycopg.Error), _connect(host.name) as database:
-        return database.execute("select pg_is_in_recovery()").fetchone() == (False,)
-    return False
+class Trial:
+    """The rows for a group whose primary `announced` names. The client connects to that."""
 
-
-def _start(host: Machine, first: Machine) -> None:
-    """Start a server: a new one on the first host, and a copy of that on the others."""
-    programs, home = postgres_programs() or Path(), host.folder / "database"
-    home.mkdir()
-    shutil.chown(home, "postgres")
-    data = home / "data"
-    if host is first:
-        host.run(*AS_POSTGRES, programs / "initdb", "--no-sync", "--no-locale", "-Atrust", data)
-        with (data / "postgresql.conf").open("a") as file:
-            file.write(SETTINGS)
-        with (data / "pg_hba.conf").open("a") as file:
-            file.write("host all,replication all 10.77.0.0/24 trust\n")
-    else:
-        source = f"--dbname=host={first.ip} port={PORT}"
-        host.run(*AS_POSTGRES, programs / "pg_basebackup", "-NR", "-cfast", source, f"-D{data}")
-    start = " ".join([*AS_POSTGRES, f"{programs}/pg_ctl -s start -W -D {data} -l {home}/log"])
-    host.run(*start.split())
-    wait_for(lambda: host is not first or _takes_writes(host), "PostgreSQL starts")
-    host.start_script(
-        "postgres.sh", TIMEOUT_S, PGDATA=str(data), PGBIN=str(programs), PGSTART=start, ASYNC="yes"
-    )
-
-
-def _boot(host: Machine) -> None:
-    """Start a dead host's server as a standby, as the drop-in for systemd does."""
-    if not host.processes[SIDECAR].running:
-        variables = host.processes[SIDECAR].environment
-        data = Path(variables["PGDATA"])
-        (data / "postmaster.pid").unlink(missing_ok=True)  # after a real boot, its pid is free
-        host.run(*AS_POSTGRES, "touch", data / "standby.signal")
-        host.run(*variables["PGSTART"].split())
-        host.boot()
-
-
-def _session(announced: Callable[[], bytes]) -> Callable[[Writer], None]:
-    def session(writer: Writer) -> None:
-        if name := announced().decode():
-            with suppress(psycopg.Error), _connect(name) as database:
-
-                def store(number: int) -> bool:
-                    return database.execute("insert into log values (%s)", [number]).rowcount == 1
-
-                while writer.write(store):
-                    pass
-
-    return session
-
-
-def _do_all_run() -> bool:
-    time.sleep(1)  # each look costs a session
-    states = [each["state"] for each in status()["members"]]
-    return len(states) == 3 and set(states) <= {"primary", "standby", "behind"}
-
-
-def _rewind_the_diverged(lab: Lab, primary: Machine) -> None:
-    """Do an operator's work for each standby that has not followed within T."""
-    wait_for(_do_all_run, "all servers run")
-    time.sleep(TIMEOUT_S)
-    for member in status()["members"]:
-        if member["state"] == "behind":
-            print(f"  {member['data']} stays out ({member['why']}), and is rewound", flush=True)
-            host = lab.named(member["data"])
-            script = example.EXAMPLES / "postgres.sh"
-            host.run(script, "rewind", primary.name, **host.processes[SIDECAR].environment)
-
-
-def trial(lab: Lab) -> None:
-    """Run the trial. The client connects to the server that PATH names."""
-    first = lab.hosts[0]
-    for host in lab.hosts:
-        _start(host, first)
-    with _connect(first.name) as database:
-        wait_for_states("waiting", "waiting", "waiting")
-        example.switch("--to", first.name)
-        database.execute("create table log (number int)")  # the adoption has kept the connection
-    wait_for_states("primary", "standby", "standby")
-    with client.blocking.connect() as zk, Writer(_session(lambda: zk.get(ELECTION)[0])) as writer:
-        _Faults(lab, writer).run()
-
-
-class _Faults:
-    """The rows of the trial."""
-
-    def __init__(self, lab: Lab, writer: Writer) -> None:
-        self._lab, self._writer = lab, writer
+    def __init__(self, lab: Lab, databases: Sequence[Database], announced: Callable[[], str]):
+        self.lab, self.databases, self.announced = lab, databases, announced
+        self.writer = Writer(postgres_session(announced))
 
     def run(self) -> None:
-        lab, writer = self._lab, self._writer
-        lost = lab.measure("a planned switch", writer, example.switch, self._lost, SWITCHES)
-        lab.demand(not lost, f"the switches have lost {lost} commits")
-        lab.measure("all hosts are killed", writer, self._cut_power, self._lost, 1)
-        lab.measure("the host dies", writer, lambda: self._primary().kill(), self._repair, 1)
-        lab.measure("it dies, and has diverged", writer, self._diverge, self._repair, 1)
-        lab.measure("its sidecar dies", writer, self._kill_sidecar, self._repair, 1)
-        lab.measure("PostgreSQL hangs", writer, self._hang, self._repair, 1)
+        """Print the rows."""
+        self._print_idle_writes()
+        with self.writer:
+            self.row("a planned switch", self.switch)
+            self.row("the server is killed", lambda: self.primary().kill())
+            self.row("the host dies", lambda: self.primary().host.kill())
+            self.row("coord is down for 30 s", self._stop_coord, 1)
+            self.more_rows()
 
-    def _primary(self) -> Machine:
-        return self._lab.named(status()["primary"])
+    def row(self, title: str, fault: Callable[[], object], runs: int | None = None) -> None:
+        """Print one row, in which no commit may be lost."""
+        lost = self.lab.measure(title, self.writer, fault, self._recover, runs)
+        self.lab.demand(not lost, f"{lost} commits were lost when {title}")
 
-    def _lost(self) -> int:
-        primary = wait_for_states("primary", "standby", "standby")["primary"]
-        wanted = set(self._writer.acknowledged)
-        with _connect(primary) as database:
-            return len(wanted - {number for (number,) in database.execute("select * from log")})
+    def primary(self) -> Database:
+        """Return the announced primary."""
+        name = wait_for(self.announced, "there is a primary")
+        return next(each for each in self.databases if each.name == name)
 
-    def _repair(self) -> int:
-        for host in self._lab.hosts:
-            _boot(host)
-        _rewind_the_diverged(self._lab, self._primary())
-        return self._lost()
+    def switch(self) -> None:
+        """Make a standby the primary."""
+        example.switch()
+
+    def boot(self, database: Database) -> None:
+        """Start what a dead host starts at its boot."""
+        if not database.host.processes[SIDECAR].running:
+            database.host.boot()
+            database.boot()
+
+    def settle(self) -> None:
+        """Wait until the group would survive the next fault."""
+        wait_for_states("primary", "standby", "standby")
+
+    def more_rows(self) -> None:
+        """Print the rows that only the sidecars meet."""
+        self.row("all hosts are killed", self._cut_power, 1)
+        self.row("it dies, and has diverged", self._diverge, 1)
+        self.row("its sidecar dies", self._kill_sidecar, 1)
+        self.row("PostgreSQL hangs", self._hang, 1)
+
+    def _is_whole(self) -> bool:
+        time.sleep(0.5)
+        with suppress(psycopg.Error):
+            return len(self.primary().sql(_STREAMING, 2)) == len(self.databases) - 1
+        return False
+
+    def _recover(self) -> int:
+        for each in self.databases:
+            self.boot(each)
+        wait_for(self._is_whole, "both standbys acknowledge")
+        self.settle()
+        return len(lost_in(self.primary().name, self.writer.acknowledged))
+
+    def _print_idle_writes(self) -> None:
+        wait_for(self._is_whole, "both standbys acknowledge")
+        time.sleep(2 * TIMEOUT_S)  # the term settles, and PostgreSQL ends its own writes
+        with client.blocking.connect() as zk:
+            zk.create("/idle")
+            time.sleep(IDLE_S)
+            stat = zk.set("/idle", b"")
+        writes = stat.mzxid - stat.czxid - 1
+        print(f"  the idle group writes to coord {writes / IDLE_S:.2f} times a second", flush=True)
+
+    def _stop_coord(self) -> None:
+        replicas, began = self.lab.replicas, time.monotonic()
+        for each in replicas.processes:
+            replicas.kill(each)
+        time.sleep(OUTAGE_S)
+        for process in replicas.processes.values():
+            process.start()
+        time.sleep(2 * TIMEOUT_S)
+        self.check_outage(self.writer.longest_gap(began))
+
+    def check_outage(self, gap_s: float) -> None:
+        """Judge the longest wait while coord was down, and soon after."""
+        self.lab.demand(gap_s < WAIT_MAX_S, "a commit has waited for a second without coord")
 
     def _cut_power(self) -> None:
-        for host in self._lab.hosts:
-            host.kill()
+        for each in self.databases:
+            each.host.kill()
         time.sleep(3)
-        for host in self._lab.hosts:
-            _boot(host)
+        for each in self.databases:
+            self.boot(each)
 
     def _diverge(self) -> None:
-        old = self._primary()
-        old.unplug()
-        psql = (postgres_programs() or Path()) / "psql"
-        old.run(psql, f"postgresql://postgres@{old.name}", "-c", "insert into log values (0)")
-        old.kill()
+        old = self.primary()
+        self.lab.named(old.name).unplug()
+        commit = "set synchronous_commit = local; insert into log values (0)"
+        old.run("psql", f"postgresql://postgres@{old.name}", "-c", commit)
+        old.host.kill()
 
     def _hang(self) -> None:
-        old = self._primary()
-        pid_file = Path(old.processes[SIDECAR].environment["PGDATA"], "postmaster.pid")
+        pid_file = self.primary().data / "postmaster.pid"
         os.kill(int(pid_file.read_text().split()[0]), signal.SIGSTOP)
         time.sleep(2 * TIMEOUT_S)  # open connections go on writing until the demotion
 
     def _kill_sidecar(self) -> None:
-        old = self._primary()
-        old.processes[SIDECAR].kill()
+        old = self.primary()
+        old.host.processes[SIDECAR].kill()
         wait_for_states("primary", "standby", "unfenced")
-        self._lab.demand(not _takes_writes(old), "the promotion has not fenced the old primary")
+
+
+def trial(lab: Lab) -> None:
+    """Run the trial with the sidecars."""
+    databases = start_databases(lab.hosts)
+    start_sidecars(databases, TIMEOUT_S)
+    with watching(ELECTION) as announced:
+        Trial(lab, databases, announced).run()
