@@ -14,7 +14,7 @@ from shlex import quote
 
 import pytest
 
-from tests.machines.steps import HERE, collect_wheels
+from tests.machines.steps import HERE, PIP, collect_wheels
 from tests.machines.steps import run as step
 from tests.support.commands import run
 from tests.support.pages import ROOT
@@ -106,6 +106,11 @@ class RealHosts:
         """Run the lines in root's folder, in a shell that `admin` has started with sudo."""
         return self.run_as_admin(host, f"sudo {_in_bash(('cd', *lines))}")
 
+    def add_wheels(self, requirement):
+        """Let pip on new hosts find a package."""
+        wheels = self._folder / "debian/root/wheels"
+        step(*PIP, "download", "--only-binary=:all:", "--dest", wheels, requirement)
+
     def add_release(self, revision):
         """Give new hosts an earlier release's wheels for Debian's Python, in /root/REVISION."""
         source = self._folder / revision
@@ -153,8 +158,8 @@ def _new_control_group():
     return Path(tempfile.mkdtemp(dir=mounts[0] + own))
 
 
-def _make_debian(root):
-    debootstrap = ("debootstrap", "--variant=minbase", f"--include={PACKAGES}", "bookworm", root)
+def _make_debian(root, packages):
+    debootstrap = ("debootstrap", "--variant=minbase", f"--include={packages}", "bookworm", root)
     step("unshare", "--mount", "--pid", "--fork", *debootstrap, stdout=subprocess.DEVNULL)
     shutil.rmtree(root / "var/cache/apt")
     step("sh", "-ec", PREPARE, cwd=root)
@@ -163,7 +168,7 @@ def _make_debian(root):
 
 
 @contextmanager
-def real_hosts():
+def real_hosts(*packages):
     """Prepare the hosts, with coord's wheel in /root/wheels. Leaving the block ends them all."""
     if os.geteuid():
         pytest.skip("only root can boot hosts")
@@ -176,5 +181,5 @@ def real_hosts():
         assert stack.enter_context(switch).stdout.readline() == "unshared\n"
         hosts = RealHosts(folder, switch.pid, _new_control_group())
         stack.callback(hosts.close)
-        _make_debian(folder / "debian")
+        _make_debian(folder / "debian", ",".join((PACKAGES, *packages)))
         yield hosts
