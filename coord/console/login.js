@@ -4,10 +4,10 @@ import { el, prose, show, signIn, tryLogin, user } from "/console/drawing.js";
 
 const WRONG = "The user name or the password is wrong. Check both, or ask a super user for a new password.";
 const ENDED = "You were signed out, because your password is no longer valid. Sign in again.";
-const RELOADED = "You were signed out, because the page was loaded again. It stores no password. Sign in again.";
 const UNVERIFIED = "The replica cannot verify this login. It counts only where an ACL has the same name and password.";
 
 const place = document.querySelector("#user");
+const reloaded = document.querySelector("#reloaded");
 let verdict = ""; // what the replica said of the login at first: see `LoginVerdict` in grants.py
 
 // The page's frame sets this. It runs after the user has changed.
@@ -30,12 +30,17 @@ const noteEnd = () => Object.assign(stored, { isSignedIn: "", signOuts: signOuts
 export function begin() {
   const hasEnded = Boolean(stored.isSignedIn);
   if (hasEnded) noteEnd();
-  drawForm(hasEnded && RELOADED);
+  reloaded.hidden = !hasEnded;
+  drawForm();
   return hasEnded;
 }
 
 // The browser may keep a page in its memory, with the password, and show it again on Back.
-addEventListener("pageshow", ({ persisted }) => persisted && (user.name || stored.isSignedIn) && leave(RELOADED));
+addEventListener("pageshow", ({ persisted }) => {
+  if (!persisted || !(user.name || stored.isSignedIn)) return;
+  leave();
+  reloaded.hidden = false;
+});
 
 function closeForm() {
   const form = place.querySelector("details[open]");
@@ -59,6 +64,7 @@ export function recheck({ login }) {
 function enter(name, password, given) {
   verdict = given;
   stored.isSignedIn = "yes";
+  reloaded.hidden = true;
   signIn(name, password);
   place.replaceChildren(el("div", { class: "forms" },
     verdict !== "verified" && el("span", { class: "note", title: UNVERIFIED }, "not verified"),

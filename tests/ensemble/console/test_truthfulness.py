@@ -145,7 +145,8 @@ def test_signing_out_leaves_nothing_of_the_user_even_while_the_replica_is_down(e
 def test_a_reload_says_that_it_has_signed_the_user_out_and_keeps_the_place(ensemble, tab):
     visit(tab, ensemble.console(1, "tree/shop"))
     tab.call("Page.reload")
-    tab.shows("#user [role=alert]", "You were signed out, because the page was loaded again")
+    tab.shows("header [role=alert]", "You were signed out, because the page was loaded again")
+    tab.check_layout("reloaded")
     assert tab.run("location.hash") == "#tree/shop"
 
 
