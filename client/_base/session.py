@@ -55,8 +55,8 @@ class Session(Curated):
     """
 
     _hidden = (
-        "detached doubt_beside doubts end holds is_exported is_inherited is_introduced proofs"
-        " syncing"
+        "detached doubt_beside doubts end holds is_exported is_inherited is_introduced"
+        " lacks_login offered_on proofs syncing"
     )
 
     id: int
@@ -79,6 +79,10 @@ class Session(Curated):
     may have created the znode. See `client._requests.lost_replies`."""
     is_introduced: bool = attrs.field(default=False, init=False, repr=False)
     """Whether the servers have noted the client's host and pid, which only coord's do."""
+    offered_on: trio.Event | None = attrs.field(default=None, init=False, repr=False)
+    """The `detached` event of the last connection on which the client began to send those."""
+    lacks_login: bool = attrs.field(default=False, init=False, repr=False)
+    """Whether the server has closed that connection, because it demands a login."""
     is_exported: bool = attrs.field(default=False, init=False, repr=False)
     """Whether the session stays open when its client closes."""
     is_inherited: bool = attrs.field(default=False, kw_only=True, repr=False)

@@ -205,7 +205,7 @@ class SessionConnection(Pipeline):
                     spawn(nursery, self._until_lost, self._run_silence_check)
         finally:
             self.drop("the client closed the connection")
-            self._prover = None  # breaks a reference cycle
+            self._prover = self.on_write = None  # breaks reference cycles
             await self.aclose()
 
     def drop(self, reason: str) -> None:

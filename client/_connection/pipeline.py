@@ -316,6 +316,8 @@ class Pipeline:
         self.on_abilities: Callable[[Reply], bool] | None = None
         """Called with the server's abilities before a NoAuth is delivered, so that the error can
         explain itself. Returns whether to read the abilities at the next NoAuth too."""
+        self.on_write: Callable[[], None] | None = None
+        """Called once, after the reply to the first write."""
         self._held: list[ClientEvent] = []
         """A NoAuth reply and all later messages, buffered in order until the abilities arrive."""
         self._abilities_xid = 0
@@ -567,6 +569,9 @@ class Pipeline:
         if pending.opcode in ORDERED:
             if reply.error in DECIDED:
                 proofs.add(pending.sent_at, ordered=True)
+                if self.on_write is not None and pending.opcode != OpCode.SYNC:
+                    self._afterwards.append(self.on_write)
+                    self.on_write = None
         elif not reply.error:
             self._ping_answer = reply.body
             proofs.add(pending.sent_at, ordered=reply.body == PROOF)

@@ -75,6 +75,7 @@ async def test_instruments_hear_durations_with_the_delay_in_them(line):
             heard["held"] = seconds
 
     async with line.connect(instruments=[Stopwatch()]) as zk:
+        zk.session.is_introduced = True  # on this line, each reply delays the next
         line.delay = DELAY
         await zk.create("/single")
         async with zk.batch() as batch:

@@ -13,7 +13,7 @@ from coord.client._locks.queue.order import Listing
 from coord.client._locks.queue.queue_view import OwnContender, QueueView, Views
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import WaitOver
-from coord.client._session.introduction import Introduction
+from coord.client._session import introduction
 from coord.client._session.sender import AnySender
 
 WITHDRAWAL_BYTES_MAX: Final = 256 * 1024
@@ -34,7 +34,6 @@ class Queues:
         self.sender: AnySender = calls.loop
         self.creates = Creates(calls)
         self.inquiries = Inquiries(calls)
-        self._introduction = Introduction(calls.loop)
         self._views: Views = {}
         self._joined: dict[str, float] = {}
         """When the client last joined each queue, if that was recently."""
@@ -51,7 +50,7 @@ class Queues:
         """Return the view of a queue. Add a contender at once: the view ends with its last one."""
         key = session, parent
         if (view := self._views.get(key)) is None:
-            self._introduction.offer(session)
+            introduction.offer(self.calls.loop, session)
             view = self._views[key] = QueueView(self._views, self.janitor, session, parent)
         return view
 

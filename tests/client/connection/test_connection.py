@@ -451,6 +451,7 @@ async def test_a_dead_connection_is_given_up_whatever_the_timeout(attached, size
 async def test_a_slow_request_is_waited_for_while_pings_are_answered(fake):
     fake.mute = {OpCode.EXISTS}
     async with fake.connect(session_timeout=40) as zk:
+        zk.session.is_introduced = True  # the fake would answer those requests out of order
         with trio.move_on_after(60):
             await zk.exists("/")
         assert len(fake.dialled) == 1
@@ -514,6 +515,7 @@ async def test_a_resumed_session_has_the_timeout_that_the_new_server_gives(fake,
 
 async def test_a_large_request_gets_time_to_travel_before_its_server_counts_as_silent(fake):
     async with fake.connect(session_timeout=40) as zk:
+        zk.session.is_introduced = True  # the fake would answer those requests out of order
         connection = zk._calls.loop._connection
         fake.mute = {OpCode.SET_DATA, OpCode.PING}
         with trio.move_on_after(12):

@@ -30,6 +30,7 @@ async def test_describe_lock_shows_the_next_waiter_as_holder_after_a_concurrent_
     await zk.create("/x")
     for number in range(4):
         fake.tree.put(f"/x/a__lock__{number:010}", b"%d" % number, STRANGER)
+    await until_quiet()  # the session introduces itself
     fake.refuse_next(OpCode.GET_DATA, NoNode.code)
     lock = await describe(zk._queue("/x", SEEN["coord"], b"", None), "/x", most)
     assert [each.data for each in lock.holders] == [b"1"]

@@ -87,7 +87,7 @@ async def test_a_reservation_keeps_its_remaining_ttl_across_a_restart_of_all_rep
 
 async def test_no_log_entries_are_written_after_the_last_reservation_expires(zk):
     await zk.reserve("/x", 1)
-    await trio.sleep(3)
+    await trio.sleep(7)  # by now the session has introduced itself
     before = (await zk.set("/", b"")).mzxid
     await trio.sleep(10)
     assert (await zk.set("/", b"")).mzxid == before + 1

@@ -1,6 +1,6 @@
-"""With its first lock, a session sends its host name and process id to coord's servers.
+"""A session sends its host name and process id to coord's servers once it locks, writes or lasts.
 
-If the reply is lost, the session sends them again with its next lock.
+If the reply is lost, the session sends them again on its next connection.
 """
 
 import os
@@ -16,22 +16,45 @@ from tests.client.support.waiting import until_quiet
 from tests.support.servers import ZooKeeperEnsemble
 
 
+async def lock(zk):
+    async with zk.lock("/x"):
+        await until_quiet()
+
+
+async def idle(_zk):
+    await trio.sleep(5.5)
+
+
+CAUSES = {
+    "a lock": lock,
+    "a write": lambda zk: zk.set("/", b""),
+    "five seconds": idle,
+}
+
+
 @pytest.mark.coord_only
-async def test_a_session_sends_its_host_and_pid_only_with_its_first_lock(fake, zk):
-    await zk.create("/x")
-    assert fake.requests[OpCode.INTRODUCE] == 0
+@pytest.mark.parametrize("cause", CAUSES)
+async def test_a_session_sends_its_host_and_pid_once(fake, zk, cause):
     for _ in range(3):
-        async with zk.lock("/x"):
-            await until_quiet()
-    assert fake.requests[OpCode.INTRODUCE] == 1
+        await CAUSES[cause](zk)
+        await until_quiet()
+        assert fake.requests[OpCode.INTRODUCE] == 1
 
 
 @pytest.mark.coord_only
-async def test_host_and_pid_are_sent_again_with_the_next_lock_after_a_lost_reply(fake, zk):
+async def test_a_short_session_that_only_reads_sends_nothing_else(fake, zk):
+    await zk.get("/", sync=True)
+    await trio.sleep(4)
+    assert (fake.requests[OpCode.GET_DATA], fake.requests[OpCode.INTRODUCE]) == (1, 0)
+
+
+@pytest.mark.coord_only
+@pytest.mark.parametrize("cause", CAUSES)
+async def test_host_and_pid_are_sent_again_after_a_lost_reply(fake, zk, cause):
     fake.drop_reply(OpCode.INTRODUCE)
     for _ in range(3):
-        async with zk.lock("/x"):
-            await trio.sleep(1)
+        await CAUSES[cause](zk)
+        await trio.sleep(1)
     assert fake.requests[OpCode.INTRODUCE] == 2
 
 

@@ -99,6 +99,7 @@ async def test_acls_that_change_elsewhere_all_the_time_starve_no_reader():
 
 async def test_a_reader_compares_its_files_only_once_after_an_acl_has_changed(fake, zk, other):
     await zk.put_many({"/elsewhere": b"", "/db/user": b"0", "/db/password": b"0"})
+    await other.set("/", b"")  # or its introduction would be counted
     async with watch_releases(zk, "/db") as releases:
         await anext(releases)
         compared = []
