@@ -12,6 +12,10 @@ while another client writes there every 5 ms. The columns are:
     loop     the processor time of the replica's loop during one write, which varies less
     browser  the time from opening the address until Chromium has drawn the page, if it is installed
 
+Another table has the processor time of the replica's loop, in ms per second, while one viewer and
+while five viewers keep a page open for --seconds. The idle replica's own time is subtracted. In the
+rows "... apart", each viewer is at another place in the list. --no-pages prints only this table.
+
 --checkout runs the replicas from another clone, to compare releases. A release that does not know a
 page's parameters shows another page, or "-" in the last column.
 """
@@ -26,6 +30,7 @@ from http.client import HTTPConnection
 from multiprocessing import Pipe
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from threading import Event
 from typing import NamedTuple
 
 from benchmarks.neighbour_loads import fill
@@ -41,6 +46,8 @@ from tests.support.runs import options, print_version
 EPHEMERAL, SEQUENTIAL = 1, 2
 CONNECTING = 50
 DRAWN_WITHIN_MS = 5000
+POLL_S = 2.0
+VIEWERS = 5
 DRAWN = """new Promise((done) => setInterval(() => {
     if (document.querySelector(%s)) done(performance.now() / 1000);
     else if (performance.now() > %d) done(null);
@@ -147,6 +154,52 @@ def row(run: NeighbourRun, page: ConsolePage, rounds: int, tab: ChromiumTab | No
     return "".join(f"{'-' if each is None else round(1000 * each):>12}" for each in figures)
 
 
+def viewed(session: int) -> dict[str, list[str]]:
+    """Return, by title, the request of each of the viewers."""
+    places = [1 + (session - 1) * each // (VIEWERS + 1) for each in range(VIEWERS)]
+    return {
+        "sessions": ["sessions"] * VIEWERS,
+        "locks": ["locks?summary=1"] * VIEWERS,
+        "sessions apart": [f"sessions?after={'9' * 10}{each:016x}" for each in places],
+        "locks apart": [f"locks?summary=1&after:/lock=1+{e // VIEWERS:019}" for e in places],
+    }
+
+
+def loop_share(run: NeighbourRun, requests: Sequence[str], seconds: float) -> float:
+    """Return the share of the time that the replica's loop works, while each request has a viewer.
+
+    As in a browser, a viewer asks again 2 s after an answer. The viewers are evenly staggered.
+    """
+    ports = run.ensemble.spare_ports
+    (pid,) = (e.pid for n, e in run.ensemble.processes.items() if ports[n] == run.admin_address[1])
+    is_over = Event()
+
+    def view(number: int, request: str) -> None:
+        pause_s = number * POLL_S / len(requests)
+        while not is_over.wait(pause_s):
+            answer_seconds(run, ConsolePage(request, ""))
+            pause_s = POLL_S
+
+    with ThreadPoolExecutor(VIEWERS) as threads:
+        viewers = [threads.submit(view, *each) for each in enumerate(requests)]
+        time.sleep(min(seconds, 1.5 * POLL_S))  # until all have begun, or earlier ones have ended
+        used_s, began = loop_seconds(pid), time.monotonic()
+        time.sleep(seconds)
+        share = (loop_seconds(pid) - used_s) / (time.monotonic() - began)
+        is_over.set()
+        for each in viewers:
+            each.result()
+    return share
+
+
+def print_viewers(run: NeighbourRun, session: int, seconds: float) -> None:
+    idle = loop_share(run, [], seconds)
+    print(f"{f'idle: {1000 * idle:.0f} ms/s':<18}{'1 viewer':>12}{f'{VIEWERS} viewers':>12}")
+    for title, requests in viewed(session).items():
+        shares = (loop_share(run, some, seconds) - idle for some in (requests[:1], requests))
+        print(f"{title:<18}" + "".join(f"{1000 * each:>12.0f}" for each in shares), flush=True)
+
+
 def main(arguments: Sequence[str]) -> None:
     """Run the benchmark."""
     given = options(
@@ -157,11 +210,13 @@ def main(arguments: Sequence[str]) -> None:
         replicas=3,
         rounds=3,
         checkout=REPOSITORY,
+        seconds=20.0,
         no_browser=False,
+        no_pages=False,
     )
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)  # type: ignore[attr-defined,unused-ignore]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # type: ignore[attr-defined,unused-ignore]
-    has_browser = CHROMIUM and not given.no_browser
+    has_browser = CHROMIUM and not (given.no_browser or given.no_pages)
     with ExitStack() as stack:
         folder = Path(stack.enter_context(TemporaryDirectory(ignore_cleanup_errors=True)))
         tab = stack.enter_context(chromium(folder / "profile")) if has_browser else None
@@ -171,6 +226,9 @@ def main(arguments: Sequence[str]) -> None:
         print_version(ensemble)
         run = stack.enter_context(NeighbourRun(lambda: ensemble))
         session = populate(run, given.children, given.sessions)
+        print_viewers(run, session, given.seconds)
+        if given.no_pages:
+            return
         headings = ("answer", "cpu", "write", "loop", "browser")
         print(" " * 18 + "".join(f"{each + ' ms':>12}" for each in headings))
         for title, page in pages(session).items():

@@ -19,11 +19,12 @@ from coord.console.contenders import (
 )
 from coord.console.failovers import MEMBER
 from coord.console.held_since import HoldDates
-from coord.console.scans import NAMES_AT_ONCE, scan
+from coord.console.scans import NAMES_AT_ONCE, ReusedScan, scan
+from coord.replica.replica import Replica
+from coord.state import record as znode
 from coord.state.paths import ROOT, child_of
 from coord.state.reservations import ReservationTable
 from coord.state.store import Store
-from coord.status.status import Status
 from coord.wire.locks.shard_groups import MEMBERS
 from coord.wire.locks.stored_names import (
     CURATOR_PERMIT_TAG,
@@ -38,6 +39,7 @@ KINDS: Final = ("election", "lease", "semaphore", "lock")
 """In the order of the page: a few elections must not be lost among many locks."""
 READ_WORK: Final = 25
 """Reading a short queue from the tree takes as long as scanning this many paths."""
+LONG_QUEUE: Final = 200
 _MEMBERS: Final = f"/{MEMBERS}".encode()
 
 Tally = tuple[bytes, bytes, str, int, int]
@@ -55,9 +57,16 @@ class QueueReader:
     dates: HoldDates
     now_ms: int
     """By the leader's clock, as the times of znodes are."""
+    long_queues: ReusedScan[RecipeQueue]
 
     def read(self, parent: bytes) -> Generator[None, None, RecipeQueue]:
-        """Read the queue that has znodes below a parent."""
+        """Read the queue that has znodes below a parent. A long one is reused until it changes."""
+        record = self.store.get(parent)
+        if record is None or znode.children_of(record) < LONG_QUEUE or may_be_semaphore(parent):
+            return self._read(parent)
+        return self.long_queues.result(self._read(parent), (parent, znode.pzxid_of(record)))
+
+    def _read(self, parent: bytes) -> Generator[None, None, RecipeQueue]:
         heads = yield from heads_of(self.store, parent)
         return self.dates.queue_at(parent, self.now_ms, heads)
 
@@ -129,11 +138,11 @@ class _Names:
         return not may_be_semaphore(parent)
 
 
-def census(status: Status, reader: QueueReader) -> Generator[None, None, Census]:
+def census(replica: Replica, reader: QueueReader) -> Generator[None, None, Census]:
     """Count all queues. The tree may change between two steps, so this is no snapshot."""
-    names = _Names(status.replica.machine.reservations)
+    names = _Names(replica.machine.reservations)
     store, leases = reader.store, reader.dates.leases
-    is_complete = yield from scan(status, names.visit)
+    is_complete = yield from scan(replica, names.visit)
     reader.dates.collect()
     yield from leases.search_on(store, reader.now_ms)
     tallies: dict[bytes, Tally] = {}

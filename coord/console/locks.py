@@ -1,23 +1,26 @@
 """The console's view of locks, elections, semaphores and leases: who holds and who waits."""
 
-from collections.abc import Generator, Iterator, Mapping
+import re
+from collections.abc import Callable, Generator, Iterator
 from typing import Any, Final
 
 from coord.console import failovers
 from coord.console.answers import NotShownError, Steps, in_hex
+from coord.console.clients import ClientFacts
 from coord.console.contenders import QueueHolder, RecipeQueue, parsed
+from coord.console.labels import LABELS_AT_ONCE, SearchIndex, searchable
 from coord.console.leases import KAZOOS
 from coord.console.lock_counts import KINDS, Census, QueueReader
 from coord.console.lock_folders import DATA_BYTES_MAX, LOOKUP_WORK, LockFolder, Share, lock_folders
 from coord.console.paging import ROWS_ALONE, Pager, Query, descending, inner_size
 from coord.console.scans import LONG_PATH_BYTES, NAMES_AT_ONCE
 from coord.console.search import PathFilter
-from coord.console.sessions import Whereabouts, connection_of, process_of
 from coord.console.shard_counts import shard_counts
 from coord.console.tree import VisibleTree, text_of
 from coord.operations.machine import StateMachine
 from coord.state import record as znode
 from coord.state.paths import child_of
+from coord.wire.locks.leases import alive_beside
 from coord.wire.locks.stored_names import QueuedZnode
 
 QUEUES_MAX: Final = 50
@@ -34,13 +37,14 @@ class LockView:
         self,
         tree: VisibleTree,
         reader: QueueReader,
-        clients: Mapping[int, Whereabouts],
+        clients: ClientFacts,
+        index: Callable[[], Generator[None, None, SearchIndex]],
         machine: StateMachine,
     ) -> None:
         self._tree = tree
         self._reader = reader
         self._clients = clients
-        self._sessions = machine.session_table
+        self._index = index
         self._reservations = machine.reservations
 
     def queues(self, census: Census, query: Query) -> Steps:
@@ -59,7 +63,12 @@ class LockView:
             folders = (yield from lock_folders(self._tree, census))[:QUEUES_MAX]
         summarised = {path for each in folders for path in each.locks}
         pager = Pager(query, QUEUES_MAX)
-        answer = yield from self._select(census, wanted, kind, summarised, pager)
+        named = yield from self._with_party(query.get("text", ""))
+
+        def is_wanted(path: bytes) -> bool:
+            return path in named or wanted.matches(path)
+
+        answer = yield from self._select(census, is_wanted, kind, summarised, pager)
         answer |= {"queues": [], "folders": [], "groups": [], "page": pager.described()}
         for key in pager.keys:
             queue = yield from self._reader.read(key.partition(b" ")[2])
@@ -82,10 +91,30 @@ class LockView:
             "counted_ms_ago": max(0, self._reader.now_ms - census.now_ms),
         }
 
+    def _with_party(self, typed: str) -> Generator[None, None, set[bytes]]:
+        """Return the queues in which the user sees a text in the row of a holder or waiter.
+
+        Of a client, only whole words count. Else a part of a path, such as "rep", would match all.
+        """
+        text = searchable(typed)
+        found: set[bytes] = set()
+        if not text or text.startswith("/"):
+            return found
+        roster, labels = yield from self._index()
+        words = re.compile(rf"(?<!\w){re.escape(text)}(?!\w)")
+        for count, each in enumerate(labels, 1):
+            client = roster[each.session].private if each.session in roster else ""
+            matches = text in each.text or (text in client and words.search(client))
+            if matches and each.queue not in found and each.is_visible(self._tree):
+                found.add(each.queue)
+            if count % LABELS_AT_ONCE == 0:
+                yield
+        return found
+
     def _select(
         self,
         census: Census,
-        wanted: PathFilter,
+        is_wanted: Callable[[bytes], bool],
         wanted_kind: str,
         summarised: set[bytes],
         pager: Pager,
@@ -108,7 +137,7 @@ class LockView:
             sums["waiting"] += waiters
             sums["contended"] += waiters > 0
             kinds[kind] += 1
-            if wanted_kind in ("", kind) and wanted.matches(path):
+            if wanted_kind in ("", kind) and is_wanted(path):
                 sums["matching"] += 1
                 if waiters or path not in summarised:
                     rank = KINDS.index(kind) if holders or waiters else len(KINDS)
@@ -194,10 +223,21 @@ class LockView:
             "says": text_of(share.data),
             "since": share.since_ms,
             "reserved": not share.session,
-            "session": in_hex(share.session) if share.session else "",
-            **connection_of(self._clients, share.session),
-            **process_of(self._sessions, share.session),
+            **self._client(share.session),
         }
+
+    def _client(self, session: int) -> dict[str, Any]:
+        return {
+            "session": in_hex(session) if session else "",
+            **self._clients.connection(session),
+            **self._clients.process(session),
+        }
+
+    def _tenant(self, queue: RecipeQueue, term: QueuedZnode) -> int:
+        """Return the session of a lease's holder; 0 if it has none, or the user may not know."""
+        alive = child_of(queue.path, alive_beside(text_of(term.name)).encode())
+        record = self._tree.readable(alive)
+        return 0 if record is None else znode.owner_of(record)
 
     def _reserved(self, owner: int, *, holds: bool) -> dict[str, Any]:
         """Return the JSON fields to override if a znode's owner is a reservation; else {}."""
@@ -240,9 +280,7 @@ class LockView:
         data = term.holder[:DATA_BYTES_MAX] if term else znode.data_of(record, DATA_BYTES_MAX)
         return {
             **named,
-            **connection_of(self._clients, stat.ephemeral_owner),
-            **process_of(self._sessions, stat.ephemeral_owner),
-            "session": in_hex(stat.ephemeral_owner) if stat.ephemeral_owner else "",
+            **self._client(self._tenant(queue, each) if term else stat.ephemeral_owner),
             # A string, because JavaScript's numbers cannot hold all 64-bit integers.
             "token": str(stat.czxid) if has_token else None,
             "since": stat.ctime,

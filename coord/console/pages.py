@@ -7,28 +7,33 @@ The browser may load and run only these files, and never treats what users wrote
 import json
 from collections.abc import Callable, Generator, Iterable, Sequence
 from contextlib import closing
+from functools import partial
 from http import HTTPStatus
 from typing import Any, Final, TypeVar, cast
 from urllib.parse import parse_qsl
 
 from coord.console.answers import NotShownError, Steps, in_hex
+from coord.console.clients import ClientFacts
+from coord.console.contenders import RecipeQueue
 from coord.console.editing import EditingRules, permitted_edits
 from coord.console.ensemble import OtherReplicas, ensemble
 from coord.console.grants import ConsoleVisitor, credential_in, identities_of, verdict_on
 from coord.console.held_since import HoldDates
+from coord.console.labels import SearchIndex, find_labels
 from coord.console.lock_counts import Census, QueueReader, census
 from coord.console.locks import LockView
 from coord.console.paging import Pager, Query
 from coord.console.readers import Reports, find_reports, readers
-from coord.console.scans import ReusedScan
+from coord.console.scans import ReusedScan, sharing_ms
 from coord.console.search import TreeSearch
-from coord.console.sessions import SessionView, Whereabouts
+from coord.console.sessions import SessionView
 from coord.console.simulator.runs import Simulator
 from coord.console.simulator.simulation import Draw
 from coord.console.timeline import ReplicaTimeline
 from coord.console.tree import VisibleTree, key_of
 from coord.replica.clients.leases import NEVER
 from coord.replica.driver_interface import Driver
+from coord.replica.load_survey import KEPT_MS
 from coord.replica.replica import Replica
 from coord.state.forget_marks import ForgetMark
 from coord.state.passwords import proven_in
@@ -117,20 +122,24 @@ class Console:
         self._is_of_dev = is_of_dev
         self._dates = HoldDates(replica)
         self._timeline = ReplicaTimeline(replica, events)
-        self._census = ReusedScan[Census](clocks.now_ms)
-        self._possessions = ReusedScan[Any](clocks.now_ms)
+        shared_ms = partial(sharing_ms, replica)
+        self._census = ReusedScan[Census](clocks.now_ms, shared_ms)
+        self._possessions = ReusedScan[Any](clocks.now_ms, shared_ms)
         self._listings = ReusedScan[Pager](clocks.now_ms)
-        self._reports = ReusedScan[Reports](clocks.now_ms)
+        self._reports = ReusedScan[Reports](clocks.now_ms, shared_ms)
+        self._index = ReusedScan[SearchIndex](clocks.now_ms, shared_ms)
+        self._long_queues = ReusedScan[RecipeQueue](clocks.now_ms, shared_ms, rest_times=0)
+        self._pages = ReusedScan[dict[str, Any]](clocks.now_ms, shared_ms, rest_times=0)
         self.chores = self._collect, self._timeline.take_sample
         self._simulator = Simulator(chance)
         self._answers: dict[str, Answer] = {
             "/ensemble": self._ensemble,
             "/znode": self._znode,
             "/search": self._search,
-            "/locks": self._locks,
+            "/locks": partial(self._shared, self._locks),
             "/login": self._login,
-            "/readers": lambda query, who: self._while_loaded(self._readers(self.tree(who), query)),
-            "/sessions": self._sessions,
+            "/readers": partial(self._shared, self._readers),
+            "/sessions": partial(self._shared, self._sessions),
             "/timeline": lambda _query, _who: self._timeline.samples(),
             "/top": self._top,
             "/simulator": lambda query, _who: self._simulator.answer(query),
@@ -138,7 +147,8 @@ class Console:
         }
 
     def _collect(self) -> float:
-        for each in (self._census, self._possessions, self._listings, self._reports):
+        scans = self._census, self._possessions, self._listings, self._reports, self._index
+        for each in (*scans, self._long_queues, self._pages):
             each.expire()
         return self._dates.collect()
 
@@ -257,20 +267,38 @@ class Console:
         """The requests of `coord history forget` that the replica has applied."""
         return self._replica.machine.forget_marks.all
 
+    def _shared(
+        self, view: Callable[[Query, bytes], Steps], query: Query, authorization: bytes
+    ) -> Steps:
+        """Answer once for all visitors who have the same rights and ask the same."""
+        visitor = self.visitor(authorization)
+        rights = visitor.access, visitor.access.version, visitor.rights.identities
+        asked = view, rights, frozenset(each for each in query.items() if each[1])
+        return self._while_loaded(self._pages.result(view(query, authorization), asked))
+
     def _locks(self, query: Query, authorization: bytes) -> Steps:
-        status = self._status()
         tree = self.tree(authorization)
-        counted = yield from self._while_loaded(self._census.result(census(status, self._reader())))
-        view = LockView(tree, self._reader(), self._clients(status), self._replica.machine)
-        found = yield from self._while_loaded(view.queues(counted, query))
+        counted = yield from self._census.result(census(self._replica, self._reader()))
+        machine = self._replica.machine
+        view = LockView(tree, self._reader(), self._clients(), self._search_index, machine)
+        found = yield from view.queues(counted, query)
         return found | {"unlisted": self._others.unlisted}
 
-    def _readers(self, tree: VisibleTree, query: Query) -> Steps:
-        reports = yield from self._reports.result(find_reports(self._status()))
+    def _readers(self, query: Query, authorization: bytes) -> Steps:
+        tree = self.tree(authorization)
+        reports = yield from self._reports.result(find_reports(self._replica))
         return (yield from readers(tree, reports, query))
 
     def _reader(self) -> QueueReader:
-        return QueueReader(self._replica.machine.store, self._dates, self._leaders_time_ms())
+        store = self._replica.machine.store
+        return QueueReader(store, self._dates, self._leaders_time_ms(), self._long_queues)
+
+    def _search_index(self) -> Generator[None, None, SearchIndex]:
+        def built() -> Generator[None, None, SearchIndex]:
+            roster = yield from self._clients().roster()
+            return SearchIndex(roster, (yield from find_labels(self._replica, self._reader())))
+
+        return self._index.result(built())
 
     def _leaders_time_ms(self) -> int:
         """Return the time by the clock that dates znodes; without a leader, by this host's."""
@@ -279,15 +307,19 @@ class Console:
         return self._clocks.wall_ms()
 
     def _sessions(self, query: Query, authorization: bytes) -> Steps:
-        status = self._status()
         visitor = self.visitor(authorization)
-        self._measure_for(visitor)
+        may_see_load = self._measure_for(visitor, rest_ms=sharing_ms(self._replica))
+        is_measuring = may_see_load and self._replica.surveys.latest is None
         tree = VisibleTree(self._replica.machine.store, visitor.rights.identities, visitor)
-        is_admitted = self._is_admitted(visitor)
-        view = SessionView(status, tree, self._clients(status), is_admitted=is_admitted)
-        steps = view.sessions(query, self._reader(), self._possessions)
-        found = yield from self._while_loaded(steps)
-        return found | {"unlisted": self._others.unlisted}
+        view = SessionView(
+            self._replica,
+            tree,
+            self._clients(),
+            self._search_index,
+            is_admitted=self._is_admitted(visitor),
+        )
+        found = yield from view.sessions(query, self._reader(), self._possessions)
+        return found | {"unlisted": self._others.unlisted, "is_measuring": is_measuring}
 
     def _top(self, _query: Query, authorization: bytes) -> dict[str, Any]:
         visitor = self._admitted(authorization)
@@ -296,24 +328,21 @@ class Console:
         surveys = self._replica.surveys
         return surveys.tables(visitor.rights) | {"is_measured": surveys.latest is not None}
 
-    def _measure_for(self, visitor: ConsoleVisitor) -> bool:
+    def _measure_for(self, visitor: ConsoleVisitor, rest_ms: int = 0) -> bool:
         """Request a new measurement of the clients' load, if the visitor may see any results.
 
-        Return whether the visitor may see them.
+        Return whether the visitor may see them. A measurement younger than `rest_ms` suffices.
         """
         is_stranger = visitor.is_confined and not visitor.rights.grantees
         if is_stranger or not self._is_admitted(visitor):
             return False
-        self._replica.surveys.ask()
+        latest = self._replica.surveys.latest
+        if latest is None or latest.until_ms - KEPT_MS + rest_ms <= self._replica.now_ms:
+            self._replica.surveys.ask()
         return True
 
-    def _clients(self, status: Status) -> dict[int, Whereabouts]:
-        own = {
-            each.session_id: Whereabouts(status.replica_id, each.address, each.received_count)
-            for each in status.connections
-            if each.session_id
-        }
-        return {**self._others.clients, **own}
+    def _clients(self) -> ClientFacts:
+        return ClientFacts(self._replica, self._others.clients)
 
     def _search(self, query: Query, authorization: bytes) -> Steps:
         search = TreeSearch(self.tree(authorization), query.get("text", ""), query.get("after", ""))

@@ -40,7 +40,8 @@ class Pager:
 
     def add(self, keys: Iterable[bytes]) -> None:
         """Take some more keys, in any order."""
-        some = sorted(keys)
+        if not (some := sorted(keys)):
+            return
         size = self._size
         cut = bisect_right(some, self._after)
         self._skipped += cut

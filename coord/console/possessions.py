@@ -10,9 +10,9 @@ from coord.console.paging import Pager, Query
 from coord.console.scans import scan
 from coord.console.search import PathFilter
 from coord.console.tree import text_of
+from coord.replica.replica import Replica
 from coord.state.access import TO_READ
 from coord.state.paths import ROOT, child_of
-from coord.status.status import Status
 from coord.status.viewer import Viewer
 from coord.wire.locks.stored_names import contender, is_kazoos_permit, is_twin
 
@@ -31,7 +31,7 @@ class _Owned(NamedTuple):
 
 
 def owners(
-    status: Status, viewer: Viewer, wanted: PathFilter
+    replica: Replica, viewer: Viewer, wanted: PathFilter
 ) -> Generator[None, None, tuple[set[int], bool]]:
     """Return the owners of the matching znodes that a viewer sees, and whether these are all."""
     found = set()
@@ -40,12 +40,12 @@ def owners(
         if session not in found and any(map(wanted.matches, _granted(viewer, paths))):
             found.add(session)
 
-    is_complete = yield from scan(status, visit, of_reservations=False)
+    is_complete = yield from scan(replica, visit, of_reservations=False)
     return found, is_complete
 
 
 def possessions(
-    status: Status,
+    replica: Replica,
     reader: QueueReader,
     viewer: Viewer,
     sessions: Sequence[int],
@@ -77,7 +77,7 @@ def possessions(
         queued.add(places)
         others.add(p for p in paths if p not in places and not is_twin(p.rpartition(b"/")[2]))
 
-    is_complete = yield from scan(status, visit, only=sessions)
+    is_complete = yield from scan(replica, visit, only=sessions)
     states = yield from _states(reader, {p for each in owned.values() for p in each.queued.keys})
     described = {session: _described(each, states) for session, each in owned.items()}
     return Possessions(described, is_complete)

@@ -16,10 +16,10 @@ from coord.console.paging import ROWS_ALONE, Pager, Query
 from coord.console.scans import scan
 from coord.console.tree import VisibleTree, first_names, text_of
 from coord.operations.slices import SLICE_NAMES
+from coord.replica.replica import Replica
 from coord.state import record as znode
 from coord.state.paths import ROOT, child_of
 from coord.state.record import NodeKind
-from coord.status.status import Status
 
 REPORTS: Final = b".coord-readers"
 PATHS_MAX: Final = 50
@@ -35,7 +35,7 @@ Reports = tuple[dict[bytes, list[bytes]], bool]
 """The paths of the reports about each configuration, and whether these are all."""
 
 
-def find_reports(status: Status) -> Generator[None, None, Reports]:
+def find_reports(replica: Replica) -> Generator[None, None, Reports]:
     """Find the readers' reports among the ephemeral znodes."""
     found: dict[bytes, list[bytes]] = {}
 
@@ -44,7 +44,7 @@ def find_reports(status: Status) -> Generator[None, None, Reports]:
             if (parent := path.rpartition(b"/")[0]).endswith(REPORTS):
                 found.setdefault(parent.removesuffix(REPORTS), []).append(path)
 
-    is_complete = yield from scan(status, visit)
+    is_complete = yield from scan(replica, visit)
     return found, is_complete
 
 

@@ -4,7 +4,7 @@ from collections.abc import Callable, Generator, Sequence
 from contextlib import closing
 from typing import Final, Generic, TypeVar
 
-from coord.status.status import Status
+from coord.replica.replica import Replica
 
 SCANNED_MAX: Final = 500_000
 """A scan ends after this many ephemeral znodes and sessions, which take a few seconds."""
@@ -16,12 +16,16 @@ SESSION_WORK: Final = 5
 """Opening a session's list takes as long as reading this many paths."""
 REST_TIMES: Final = 4
 REST_MS_MAX: Final = 30_000
+POLL_MS: Final = 2000
+"""The pause between two requests of a page."""
+SHARED_FROM: Final = 1000
+"""From this many sessions, connections and ephemeral znodes, viewers share the replica's work."""
 
 T = TypeVar("T")
 
 
 def scan(
-    status: Status,
+    replica: Replica,
     visit: Callable[[int, Sequence[bytes]], None],
     *,
     of_reservations: bool = True,
@@ -36,7 +40,7 @@ def scan(
     left = SCANNED_MAX
     work = 0
     first = only or ()
-    listing = status.replica.machine.ephemerals(of_reservations=of_reservations, first=first)
+    listing = replica.machine.ephemerals(of_reservations=of_reservations, first=first)
     with closing(listing):
         for session, paths in listing:
             if only is not None and session not in only:
@@ -55,15 +59,33 @@ def scan(
     return True
 
 
-class ReusedScan(Generic[T]):
-    """Caches a scan's result for REST_TIMES times as long as the scan took.
+def sharing_ms(replica: Replica) -> int:
+    """Return for how long all viewers share a scan or an answer at least.
 
-    However many browsers poll the console, the scans for one cache key then run for at most a fifth
-    of the time.
+    A small ensemble answers each request anew. In a large one that would cost too much, so further
+    viewers get what was found for the first.
+    """
+    machine = replica.machine
+    size = machine.session_count + machine.ephemeral_count + len(replica.clients.connections)
+    return POLL_MS if size >= SHARED_FROM else 0
+
+
+class ReusedScan(Generic[T]):
+    """Caches a scan's result for `least_ms`, or for `rest_times` times as long as the scan took.
+
+    However many browsers poll the console, the scans for one cache key then run for only a small
+    share of the time.
     """
 
-    def __init__(self, now_ms: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        now_ms: Callable[[], int],
+        least_ms: Callable[[], int] = lambda: 0,
+        rest_times: int = REST_TIMES,
+    ) -> None:
         self._now_ms = now_ms
+        self._least_ms = least_ms
+        self._rest_times = rest_times
         self._cached: dict[object, tuple[T, int]] = {}
         """For each cache key: the scan's result, and the time in ms at which it expires."""
 
@@ -76,7 +98,8 @@ class ReusedScan(Generic[T]):
             began_ms = self._now_ms()
             result = yield from steps
             now_ms = self._now_ms()
-            self._cached[key] = result, now_ms + min(REST_TIMES * (now_ms - began_ms), REST_MS_MAX)
+            rest_ms = min(self._rest_times * (now_ms - began_ms), REST_MS_MAX)
+            self._cached[key] = result, now_ms + max(rest_ms, self._least_ms())
         return self._cached[key][0]
 
     def expire(self) -> None:

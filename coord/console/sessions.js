@@ -28,10 +28,12 @@ export async function draw(root, _rest, again) {
         el("p", { class: "note" }, `The clients of replica ${told.replica} have ${counted(told.watches, "watch", "watches")} on ${counted(told.watched_paths, "path")}.`)),
       el("div", { class: "forms", role: "group", "aria-label": "Order" }, Object.entries(ORDERS).map(([each, name]) =>
         el("button", { "aria-pressed": String(each === order), onclick: () => { location.hash = restarted({ order: each, id: "" }); } }, name))),
-      filterBox("Id, user, host, pid or /path", again)),
+      filterBox("Id, user, host, pid, label or /path", again)),
     partial(told, LIMITS),
     unlisted(told),
     id && el("p", {}, told.page.total > 0 ? "This is one session. " : `The session ${id} has ended${unseen}. `, el("a", { href: "#sessions" }, "List all sessions")),
+    !id && !order && told.page.total > 1 && !told.has_load && el("p", { class: "note" },
+      told.is_measuring ? "The load is not measured yet" : "No load is measured for these sessions", ", so they are in the order of their ids."),
     !id && text.trim() && el("p", { role: "status" }, `${counted(told.page.total, "session matches", "sessions match")} the search.`),
     told.page.total > 0 && el("section", { class: "card", "data-key": "sessions" },
       table(["Session", "Client", "Timeout#", "Requests#", "Reads/s#", "Writes/s#", "Owns"], told.sessions.map((each) => [{ "data-key": each.id },

@@ -1,10 +1,12 @@
 """The console's view of sessions: where each is connected, and what it holds and owns."""
 
-from collections.abc import Generator, Mapping, Sequence
+from collections.abc import Callable, Generator, Sequence
 from contextlib import closing
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from coord.console.answers import Steps, in_hex
+from coord.console.clients import SESSIONS_AT_ONCE, ClientFacts, ClientTexts
+from coord.console.labels import LABELS_AT_ONCE, SearchIndex, searchable
 from coord.console.lock_counts import QueueReader
 from coord.console.paging import ROWS_ALONE, Pager, Query, descending, inner_size
 from coord.console.possessions import Possessions, owners, possessions
@@ -12,38 +14,13 @@ from coord.console.scans import ReusedScan
 from coord.console.search import PathFilter
 from coord.console.tree import VisibleTree
 from coord.operations.queries import next_slice
-from coord.operations.sessions import in_force
-from coord.replica.clients.load_sample import NO_LOGIN, Load, user_of
-from coord.state.sessions import LOCAL_IDS, SessionTable, path_in
-from coord.status.status import Status
+from coord.replica.clients.load_sample import NO_LOGIN, Load
+from coord.replica.replica import Replica
+from coord.state.sessions import path_in
 
-SESSIONS_AT_ONCE: Final = 50
 _TRIED_ZNODES: Final = 100
 _ID_DIGITS: Final = 16
-
-
-class Whereabouts(NamedTuple):
-    """A session's connection."""
-
-    replica: int | None
-    client: str
-    requests: int | None
-
-
-_UNCONNECTED: Final = Whereabouts(None, "", None)
-
-
-def connection_of(clients: Mapping[int, Whereabouts], session: int) -> dict[str, Any]:
-    """Describe a session's connection; the fields are empty if no replica reports one."""
-    replica, client, _requests = clients.get(session, _UNCONNECTED)
-    return {"replica": replica, "client": client}
-
-
-def process_of(table: SessionTable, session: int) -> dict[str, str]:
-    """Return a session's last address, and the host name and pid reported by its client."""
-    if (known := table.whereabouts(session)) is None:
-        return {}
-    return {"address": known.address, "host": known.host, "pid": str(known.pid or "")}
+_IDLE: Final = descending(0)
 
 
 class SessionView:
@@ -55,30 +32,31 @@ class SessionView:
 
     def __init__(
         self,
-        status: Status,
+        replica: Replica,
         tree: VisibleTree,
-        clients: Mapping[int, Whereabouts],
+        clients: ClientFacts,
+        index: Callable[[], Generator[None, None, SearchIndex]],
         *,
         is_admitted: bool,
     ) -> None:
         """Without `is_admitted`, the visitor lacks a required login, and sees no user or figure."""
         assert tree.visitor is not None
-        self._status = status
-        self._replica = status.replica
-        self._table = status.replica.machine.session_table
+        self._replica = replica
+        self._table = replica.machine.session_table
         self._tree = tree
         self._visitor = tree.visitor
         self._clients = clients
+        self._index = index
         self._is_admitted = is_admitted
         self._rates = self._replica.surveys.sessions(self._visitor.rights) if is_admitted else {}
 
     def sessions(self, query: Query, reader: QueueReader, scans: ReusedScan[Any]) -> Steps:
         """Describe a page of the sessions that match `id` or `text`; see `order` in `_key`."""
-        status = self._status
+        machine, watches = self._replica.machine, self._replica.clients.watches
         pager = Pager(query, ROWS_ALONE)
         is_complete = yield from self._select(query, pager, scans)
         listed = [_id_in(key) for key in pager.keys]
-        steps = possessions(status, reader, self._visitor, listed, query, inner_size(pager))
+        steps = possessions(self._replica, reader, self._visitor, listed, query, inner_size(pager))
         asked = self._visitor.cache_key, frozenset(listed), frozenset(query.items())
         owned: Possessions = yield from scans.result(steps, asked)
         described = []
@@ -86,12 +64,13 @@ class SessionView:
             described.append(self._session(session) | owned.by_session[session])
             yield
         return {
-            "count": status.session_count,
-            "ephemerals": status.ephemeral_count,
-            "watches": status.watches,
-            "watched_paths": status.watched_paths,
-            "watchers": status.watchers,
+            "count": machine.session_count,
+            "ephemerals": machine.ephemeral_count,
+            "watches": watches.count,
+            "watched_paths": watches.path_count,
+            "watchers": watches.watcher_count,
             "is_cut_off": not (is_complete and owned.is_complete),
+            "has_load": bool(self._rates),
             "sessions": described,
             "page": pager.described(),
         }
@@ -100,33 +79,32 @@ class SessionView:
         self, query: Query, pager: Pager, scans: ReusedScan[Any]
     ) -> Generator[None, None, bool]:
         """Give the pager the matching sessions. Return False if a scan was cut off."""
-        visitor = self._visitor
-        text = query.get("text", "").strip().lower()
-        is_by_path = "/" in text
-        owning: set[int] = set()
-        is_complete = True
-        if is_by_path or visitor.is_confined:
-            steps = owners(self._status, visitor, PathFilter(text if is_by_path else ""))
-            owning, is_complete = yield from scans.result(steps, (visitor.cache_key, text))
-
-        def matches(session: int) -> bool:
-            if is_by_path:
-                return session in owning
-            if visitor.is_confined and session not in owning and not self._shows_user(session):
-                return False
-            return not text or self._mentions(session, text)
-
         every = self._candidates(query.get("id", ""))
+        text = searchable(query.get("text", ""))
+        is_complete = True
+        if self._visitor.is_confined:
+            owning, is_complete = yield from self._owners("", scans)
+            every = yield from _filtered(every, lambda e: e in owning or self._shows_user(e))
+        if text:
+            found: set[int] = set()
+            if "/" in text:
+                found, is_complete = yield from self._owners(query["text"], scans)
+            if not text.startswith("/"):
+                found = found | (yield from self._mentioning(every, text))
+            every = [each for each in every if each in found]
         is_by_id = query.get("order") == "id"
-        for start in range(0, len(every), SESSIONS_AT_ONCE):
-            some = filter(matches, every[start : start + SESSIONS_AT_ONCE])
-            pager.add(self._key(each, is_by_id=is_by_id) for each in some)
-            yield
+        yield from pager.fill(self._key(each, is_by_id=is_by_id) for each in every)
         return is_complete
 
+    def _owners(
+        self, path: str, scans: ReusedScan[Any]
+    ) -> Generator[None, None, tuple[set[int], bool]]:
+        wanted = PathFilter(path)
+        steps = owners(self._replica, self._visitor, wanted)
+        return scans.result(steps, (self._visitor.cache_key, wanted.text))
+
     def _candidates(self, wanted_id: str) -> Sequence[int]:
-        local = (each for each in self._clients if each in LOCAL_IDS)  # they are in no table
-        every = {*self._table.living(), *local}
+        every = self._clients.sessions()
         if not wanted_id:
             return [*every]
         try:
@@ -136,50 +114,64 @@ class SessionView:
 
     def _key(self, session: int, *, is_by_id: bool) -> bytes:
         """Order by present load and then by id, or with `order=id` by id alone."""
-        load = Load()
+        rank = _IDLE
         if not is_by_id and (row := self._rates.get(session)):
+            load = Load()
             load.add(row)
-        return b"%b%0*x" % (descending(load.rank()[0]), _ID_DIGITS, session % (1 << 64))
+            rank = descending(load.rank()[0])
+        return b"%b%0*x" % (rank, _ID_DIGITS, session % (1 << 64))
 
-    def _mentions(self, session: int, text: str) -> bool:
-        """Whether a text occurs in something that the visitor sees of a session."""
-        client = self._clients.get(session, _UNCONNECTED).client
-        if text in in_hex(session) or text in client or text in (self._user(session) or "").lower():
+    def _mentioning(self, sessions: Sequence[int], text: str) -> Generator[None, None, set[int]]:
+        """Return the sessions of whose client or labels the visitor sees this text."""
+        roster, labels = yield from self._index()
+
+        def mentions(session: int) -> bool:
+            return self._mentions(
+                session, roster.get(session) or self._clients.texts(session), text
+            )
+
+        found = {*(yield from _filtered(sessions, mentions))}
+        for count, each in enumerate(labels if self._is_admitted else (), 1):
+            if text in each.text and each.session not in found and each.is_visible(self._tree):
+                found.add(each.session)
+            if count % LABELS_AT_ONCE == 0:
+                yield
+        return found
+
+    def _mentions(self, session: int, texts: ClientTexts, text: str) -> bool:
+        row = self._rates.get(session)
+        login = row.user if row else texts.login
+        user = f"{login.lower()} from " if login != NO_LOGIN and self._shows_login(login) else ""
+        if text in user + texts.public:
             return True
-        process = process_of(self._table, session)
-        names = (*process.values(), f"{process.get('host', '')}:{process.get('pid', '')}")
-        return any(text in each.lower() for each in names) and self._shows_process(session)
+        return text in user + texts.private and self._shows_process(session)
 
     def _session(self, session: int) -> dict[str, Any]:
         record = self._table.get(session)
         rates = self._rates.get(session)
-        requests = self._clients.get(session, _UNCONNECTED).requests
+        login = self._login(session)
+        shows_user = self._shows_login(login)
         return {
             "id": in_hex(session),
             "timeout_ms": record and record.timeout_ms,
-            **connection_of(self._clients, session),
-            **(process_of(self._table, session) if self._shows_process(session) else {}),
-            "user": self._user(session),
-            "requests": requests if self._shows_user(session) else None,
+            **self._clients.connection(session),
+            **(self._clients.process(session) if self._shows_process(session) else {}),
+            "user": login if shows_user and login != NO_LOGIN else None,
+            "requests": self._clients.whereabouts(session).requests if shows_user else None,
             "reads": rates and rates.reads,
             "writes": rates and rates.writes,
         }
 
     def _login(self, session: int) -> str:
-        if row := self._rates.get(session):
-            return row.user
-        if connection := self._replica.clients.activity.connections.get(session):
-            return user_of(connection.identities)
-        return user_of(in_force(self._table.logins(session)))
-
-    def _user(self, session: int) -> str | None:
-        user = self._login(session)
-        return user if user != NO_LOGIN and self._shows_user(session) else None
+        row = self._rates.get(session)
+        return row.user if row else self._clients.login(session)
 
     def _shows_user(self, session: int) -> bool:
-        """Whether the visitor may see a session's user and figures, by the rule of `coord top`."""
-        surveys = self._replica.surveys
-        return self._is_admitted and surveys.shows(self._visitor.rights, self._login(session))
+        return self._shows_login(self._login(session))
+
+    def _shows_login(self, login: str) -> bool:
+        """Whether the visitor may see a user's name and figures, by the rule of `coord top`."""
+        return self._is_admitted and self._replica.surveys.shows(self._visitor.rights, login)
 
     def _shows_process(self, session: int) -> bool:
         """Whether the visitor may see a host and pid. As for a client, ACLs can hide them."""
@@ -190,6 +182,16 @@ class SessionView:
         if self._login(session) in self._visitor.rights.grantees:
             return True
         return any(map(self._tree.readable, paths)) if paths else self._shows_user(session)
+
+
+def _filtered(
+    sessions: Sequence[int], is_wanted: Callable[[int], bool]
+) -> Generator[None, None, list[int]]:
+    kept: list[int] = []
+    for start in range(0, len(sessions), SESSIONS_AT_ONCE):
+        kept += filter(is_wanted, sessions[start : start + SESSIONS_AT_ONCE])
+        yield
+    return kept
 
 
 def _id_in(key: bytes) -> int:

@@ -5,9 +5,9 @@ import json
 import attrs
 import pytest
 
+from coord.console.clients import Whereabouts
 from coord.console.ensemble import OtherReplicas
 from coord.console.pages import FILES
-from coord.console.sessions import Whereabouts
 from coord.replica.driver_interface import ClientLimits
 from coord.status.admin_pages import AdminRequest
 from coord.wire.opcodes import OpCode

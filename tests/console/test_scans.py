@@ -4,9 +4,11 @@ import pytest
 
 from coord.console import scans
 from coord.console.scans import ReusedScan, scan
-from coord.status.status import Status
-from tests.console.queues import QueueStage
+from coord.wire.opcodes import OpCode
+from coord.wire.requests import CreateRequest
+from tests.console.queues import WRITER, QueueStage
 from tests.console.steps import ended
+from tests.console.visitors import BOBS, Visitor
 
 
 @pytest.fixture(scope="module")
@@ -20,7 +22,7 @@ def stage():
 def test_no_step_reads_more_than_its_share_of_a_large_session(stage, monkeypatch):
     monkeypatch.setattr(scans, "NAMES_AT_ONCE", 4)
     seen = []
-    steps = scan(Status(stage.ensemble[1].replica), lambda _session, paths: seen.extend(paths))
+    steps = scan(stage.ensemble[1].replica, lambda _session, paths: seen.extend(paths))
     assert [len(seen) for _ in steps] == [4, 8, 9]
 
 
@@ -46,3 +48,34 @@ def test_a_result_is_reused_for_four_times_as_long_as_its_scan_took():
     assert ended(reused.result(scanning("second"))) == "first"
     now_ms[0] += 1
     assert ended(reused.result(scanning("third"))) == "third"
+
+
+@pytest.mark.parametrize(("view", "count"), [("sessions", "ephemerals"), ("locks", "holders")])
+def test_viewers_of_a_large_ensemble_share_an_answer_for_one_poll(monkeypatch, view, count):
+    monkeypatch.setattr(scans, "SHARED_FROM", 1)
+    stage = QueueStage()
+    assert stage.visitor.told(view)[count] == 0
+    stage.join()
+    assert stage.visitor.told(view)[count] == 0
+    stage.wait(2)
+    assert stage.visitor.told(view)[count] == 1
+
+
+def test_viewers_with_other_rights_share_no_answer(monkeypatch):
+    monkeypatch.setattr(scans, "SHARED_FROM", 1)
+    stage = QueueStage()
+    stage.client.send(OpCode.CREATE, CreateRequest(f"/q/{WRITER}", b"private", BOBS, 3))
+    stage.ensemble.run(20)
+    bob = Visitor(stage.visitor.console, b"digest bob:secret")
+    assert ["private" in str(each.told("locks")) for each in (bob, stage.visitor)] == [True, False]
+
+
+def test_a_long_queue_is_read_again_once_it_has_changed(monkeypatch):
+    monkeypatch.setattr(scans, "SHARED_FROM", 1)
+    monkeypatch.setattr("coord.console.lock_counts.LONG_QUEUE", 1)
+    stage = QueueStage()
+    first, second = stage.join(), stage.join()
+    assert stage.queue()["contenders"][0]["path"] == first
+    stage.leave(first)
+    (holder,) = stage.visitor.told("locks", text="/q")["queues"][0]["contenders"]
+    assert (holder["path"], holder["holds"]) == (second, True)

@@ -1,11 +1,14 @@
 """The console's list of sessions, and the form of their ids."""
 
+import pytest
+
 from coord.client._locks.queue.layouts import LOCKS
 from coord.console.answers import in_hex
+from coord.state.sessions import LOCAL_IDS
 from coord.status.admin_pages import AdminRequest
 from coord.wire.opcodes import OpCode
 from coord.wire.requests import CreateRequest, IntroduceRequest
-from tests.console.queues import HEX, QueueStage
+from tests.console.queues import HEX, WRITER, QueueStage
 from tests.console.steps import ended
 from tests.console.teams import SUPER, TwoTeams
 from tests.console.visitors import BOBS, Visitor, console
@@ -46,7 +49,7 @@ def test_a_session_is_found_by_its_id_host_pid_or_a_path():
     stage.ensemble.run(20)
     stage.join()
     _other, own = listed(stage.visitor)
-    for text in (own, " web-7 ", "4711", "web-7:4711", "/q/"):
+    for text in (own, " web-7 ", "4711", "web-7:4711", "/q/", "pid 4711", "Web-7,\xa0pid 4711"):
         assert listed(stage.visitor, text=text) == [own], text
     assert [listed(stage.visitor, id=each) for each in (own, own + "0", "x")] == [[own], [], []]
 
@@ -60,6 +63,34 @@ def test_a_host_is_neither_shown_nor_found_if_acls_hide_the_sessions_znodes():
     assert listed(stage.visitor, text="web") == []
     stage.visitor.authorization = b"digest bob:secret"
     assert stage.visitor.told("sessions", text="web")["sessions"][0]["pid"] == "7"
+
+
+@pytest.mark.parametrize(("view", "found"), [("sessions", "sessions"), ("locks", "queues")])
+@pytest.mark.parametrize("text", ["team/blue", "pid 7"])
+def test_a_label_and_a_pid_are_found_only_by_those_who_may_read_the_holder(view, found, text):
+    stage = QueueStage()
+    stage.client.send(OpCode.INTRODUCE, IntroduceRequest("web", 7))
+    stage.client.send(OpCode.CREATE, CreateRequest(f"/q/{WRITER}", b"Team/Blue", BOBS, 3))
+    stage.ensemble.run(20)
+    assert stage.visitor.told(view, text=text)[found] == []
+    stage.visitor.authorization = b"digest bob:secret"
+    assert len(stage.visitor.told(view, text=text)[found]) == 1
+
+
+def test_a_part_of_a_word_about_a_client_selects_no_lock():
+    stage = QueueStage()
+    stage.join()
+    counts = [stage.visitor.told("locks", text=each)["matching"] for each in ("rep", "replica 1")]
+    assert counts == [0, 1]
+
+
+def test_a_local_session_has_its_host_and_pid_at_its_own_replica():
+    stage = QueueStage()
+    stage.ensemble[1].replica.clients.admission.local.mode = "upgrade"
+    stage.ensemble.client(1).send(OpCode.INTRODUCE, IntroduceRequest("web", 7))
+    stage.ensemble.run(20)
+    (session,) = stage.visitor.told("sessions", text="pid 7")["sessions"]
+    assert int(session["id"], 16) in LOCAL_IDS
 
 
 def test_a_team_gets_neither_the_request_count_nor_the_user_of_another_users_session():

@@ -193,3 +193,16 @@ async def test_a_summary_leaves_the_expired_leases_beside_its_locks_listed(serve
         await LockReport("/", Output(as_json=False, colours=False), summarises=True).show(zk)
     printed = capfd.readouterr().out
     assert (printed.count("/x/*"), printed.count("expired")) == (1, 20)
+
+
+async def test_a_lease_names_its_holder_even_without_data(servers, autojump_clock, capfd):
+    async with servers.connect() as zk, zk.lease("/report", 60):
+        await trio.sleep(1)
+        await report("/", as_json=False).show(zk)
+        await report("/", as_json=True).show(zk)
+        session = f"{zk.session.id:#x}"
+    _heading, row, *records = capfd.readouterr().out.splitlines()
+    assert f"session {session} (" in row
+    assert f"pid {os.getpid()}" in row
+    [holder] = json.loads("".join(records))[0]["holders"]
+    assert (holder["session"], holder["pid"]) == (session, os.getpid())

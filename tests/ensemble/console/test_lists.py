@@ -226,6 +226,41 @@ def test_a_holder_links_to_its_session_with_its_host_and_process(ensemble, visit
     tab.shows("main", f"The session {session} has ended")
 
 
+def test_a_client_that_only_writes_is_found_by_the_pid_that_the_page_shows(ensemble, visit, tab):
+    with blocking.connect(ensemble.hosts) as own:
+        own.set("/", b"")
+        visit("sessions")
+        tab.shows(".sessions td", f"{socket.gethostname()}, pid {os.getpid()}")
+        type_into_box(tab, f"pid {os.getpid()}")
+        tab.shows("[role=status]", "1 session matches")
+        assert tab.texts("tbody th") == [f"{own.session.id:#x}"]
+
+
+def test_a_lease_names_its_holder_and_a_label_finds_a_hold_and_its_session(ensemble, visit, tab):
+    with (
+        blocking.connect(ensemble.hosts) as own,
+        own.lease("/named/lease", 600, b"Blue"),
+        own.lock("/named/lock", b"green"),
+    ):
+        for label, path in (("blue", "/named/lease"), ("green", "/named/lock")):
+            visit(f"locks?text={label}")
+            tab.shows("td", f"pid {os.getpid()}")
+            assert tab.texts("th a.path") == [path]
+            tab.check_layout(f"holder-{label}")
+            visit(f"sessions?text={label}")
+            tab.shows("tbody th", f"{own.session.id:#x}")
+    with blocking.connect(ensemble.hosts) as own:
+        own.delete("/named", recursive=True)
+
+
+def test_the_sessions_say_that_they_are_ordered_by_id_while_no_load_is_known(ensemble, visit, tab):
+    with Probe(ensemble.address(1)) as busy, Probe(ensemble.address(1)):
+        visit("sessions")
+        tab.shows(".sessions > .note", "so they are in the order of their ids")
+        tab.check_layout("unmeasured")
+        wait_for(lambda: busy.set("/", b"") and not tab.texts(".sessions > .note"), "a load shows")
+
+
 # ------------------------------------------------------------------------------------------- tree
 
 
