@@ -6,6 +6,8 @@ reservation waits are read from the tree.
 """
 
 from collections.abc import Generator, Sequence
+from functools import partial
+from itertools import filterfalse
 from typing import Final
 
 import attrs
@@ -20,6 +22,7 @@ from coord.console.contenders import (
 from coord.console.failovers import MEMBER
 from coord.console.held_since import HoldDates
 from coord.console.scans import NAMES_AT_ONCE, ReusedScan, scan
+from coord.console.sidecar_locks import is_sidecars_lock
 from coord.replica.replica import Replica
 from coord.state import record as znode
 from coord.state.paths import ROOT, child_of
@@ -148,7 +151,7 @@ def census(replica: Replica, reader: QueueReader) -> Generator[None, None, Censu
     tallies: dict[bytes, Tally] = {}
     holders: dict[bytes, tuple[int, bytes]] = {}
     work = 0
-    for parent in [*leases.paths, *names.contenders]:
+    for parent in filterfalse(partial(is_sidecars_lock, store), [*leases.paths, *names.contenders]):
         count = names.contenders.get(parent, 0)
         if parent in leases.paths or not names.is_plain(store, parent):
             if parent in leases.paths:

@@ -9,6 +9,7 @@ from coord.console.lock_counts import QueueReader
 from coord.console.paging import Pager, Query
 from coord.console.scans import scan
 from coord.console.search import PathFilter
+from coord.console.sidecar_locks import is_sidecars_lock
 from coord.console.tree import text_of
 from coord.replica.replica import Replica
 from coord.state.access import TO_READ
@@ -67,7 +68,8 @@ def possessions(
         parent, _, name = path.rpartition(b"/")
         if is_kazoos_permit(name):
             return semaphore_of(reader.store, parent or ROOT) is not None
-        return name[-10:].isdigit() and contender(name) is not None
+        is_contender = name[-10:].isdigit() and contender(name) is not None
+        return is_contender and not is_sidecars_lock(reader.store, parent)
 
     def visit(session: int, paths: Sequence[bytes]) -> None:
         paths = _granted(viewer, paths)

@@ -117,3 +117,16 @@ def test_a_team_sees_only_its_own_groups():
     for team in ("shop", "bank"):
         found(teams, f"/teams/{team}/db", TERM, a=Report())
     assert [each["path"] for each in groups(teams.signed_in("shop:pw"))] == ["/teams/shop/db"]
+
+
+def test_the_lock_of_the_sidecars_is_no_lock_but_a_users_lock_of_that_name_is(stage):
+    found(stage, "/db", TERM)
+    stage.create("/q/state", b"{}")
+    for parent in ("/db/alive", "/q/alive"):
+        stage.create(parent)
+        stage.join(READER, parent)
+    told = stage.visitor.told("locks")
+    assert [each["path"] for each in told["queues"]] == ["/q/alive"]
+    assert (told["holders"], told["kinds"]["lock"]) == (1, 1)
+    (session,) = stage.visitor.told("sessions")["sessions"]
+    assert [each["path"] for each in session["places"]] == ["/q/alive"]

@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final
 
 import attrs
@@ -15,7 +16,7 @@ from coord.cli.server_errors import access_advice
 from coord.cli.shell.output import Output
 from coord.cli.znode_format import data_record
 from coord.cli.znodes.put_get import catch_up
-from coord.client import Client, Event, NoAuth
+from coord.client import Client, Event, NoAuth, NoNode
 from coord.client._base.znodes import parent_of
 from coord.text.moment import shown_time
 from coord.wire.locks.holders import GRANT_POLL_SECONDS
@@ -49,7 +50,7 @@ class LockReport:
     async def show(self, zk: Client) -> None:
         """Print all locks."""
         survey = Survey(zk)
-        locks = await self._read_all(zk, survey)
+        locks = await _without_sidecars(zk, await self._read_all(zk, survey))
         if self._output.as_json:
             self._output.show([*map(_record, locks)], [])
             return
@@ -83,6 +84,7 @@ class LockReport:
                 found = await (
                     self._read_all(zk, survey) if changed is None else survey.at(changed)
                 )
+                found = await _without_sidecars(zk, found)
                 self._print(self._differences(found, changed), {})
                 await self._until_changed()
                 await trio.sleep(PAUSE_S)
@@ -182,6 +184,20 @@ class LockReport:
                 "  ".join(map(str.ljust, row, self._widths, strict=True)).rstrip() for row in rows
             )
             self._output.show(None, [*lines])
+
+
+async def _without_sidecars(zk: Client, locks: list[Lock]) -> list[Lock]:
+    """Leave out the lock that the sidecars of a fail-over share: it is a part of their group."""
+    if not any(each.kind == "read/write lock" for each in locks):
+        return locks
+    from coord.failover.znodes import ALIVE, STATE, is_election  # late: it loads cattrs
+
+    hidden = set()
+    for path in {each.path for each in locks if each.path.endswith(ALIVE)}:
+        with suppress(NoAuth, NoNode):
+            if is_election((await zk.get(path.removesuffix(ALIVE) + STATE)).data):
+                hidden.add(path)
+    return [each for each in locks if each.path not in hidden]
 
 
 def _parents(locks: list[Lock]) -> set[str]:

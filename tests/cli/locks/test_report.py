@@ -9,6 +9,8 @@ import trio
 from coord.cli.locks.report import LockReport
 from coord.cli.shell.output import Output
 from coord.client import testing
+from coord.failover.rules.state import Election
+from coord.failover.znodes import encoded
 from coord.wire.reservations import Act
 from tests.support.reservations import HOUR_MS, first_and_waiting, stay_at_level
 
@@ -206,3 +208,15 @@ async def test_a_lease_names_its_holder_even_without_data(servers, autojump_cloc
     assert f"pid {os.getpid()}" in row
     [holder] = json.loads("".join(records))[0]["holders"]
     assert (holder["session"], holder["pid"]) == (session, os.getpid())
+
+
+@pytest.mark.parametrize("way", ["show", "follow"])
+async def test_the_lock_of_a_fail_overs_sidecars_is_left_out_but_not_a_users_of_that_name(
+    servers, autojump_clock, capfd, way
+):
+    async with servers.connect() as zk, zk.read_lock("/db/alive"), zk.read_lock("/app/alive"):
+        await zk.create("/db/state", encoded(Election()))
+        await zk.create("/app/state", b"{}")
+        with trio.move_on_after(1):
+            await getattr(report("/", as_json=False), way)(zk)
+    assert [row.split()[0] for row in capfd.readouterr().out.splitlines()] == ["PATH", "/app/alive"]
