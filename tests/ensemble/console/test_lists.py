@@ -44,6 +44,7 @@ def browser(tmp_path_factory):
 
 @pytest.fixture
 def tab(browser):
+    browser.call("Page.resetNavigationHistory")  # a full history may drop its newest entries
     yield browser
     errors, browser.errors = browser.errors, []
     assert errors == []

@@ -77,6 +77,7 @@ def browser(tmp_path_factory):
 
 @pytest.fixture
 def tab(browser):
+    browser.call("Page.resetNavigationHistory")  # a full history may drop its newest entries
     yield browser
     browser.call("Page.navigate", url="about:blank")
     errors, browser.errors = browser.errors, []
