@@ -33,7 +33,7 @@ export async function draw(root, _rest, again) {
     unlisted(told),
     id && el("p", {}, told.page.total > 0 ? "This is one session. " : `The session ${id} has ended${unseen}. `, el("a", { href: "#sessions" }, "List all sessions")),
     !id && !order && told.page.total > 1 && !told.has_load && el("p", { class: "note" },
-      told.is_measuring ? "The load is not measured yet" : "No load is measured for these sessions", ", so they are in the order of their ids."),
+      told.is_measuring ? "The load is not measured yet" : "No load was measured", ", so the sessions are in the order of their ids."),
     !id && text.trim() && el("p", { role: "status" }, `${counted(told.page.total, "session matches", "sessions match")} the search.`),
     told.page.total > 0 && el("section", { class: "card", "data-key": "sessions" },
       table(["Session", "Client", "Timeout#", "Requests#", "Reads/s#", "Writes/s#", "Owns"], told.sessions.map((each) => [{ "data-key": each.id },

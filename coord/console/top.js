@@ -21,7 +21,8 @@ export async function draw(root) {
       el("p", { class: "verdict" }, "The busiest users, hosts and subtrees"),
       el("p", { class: "note" }, `The rates are estimated from a sample. Each table has at most ${told.rows_max} rows.`)),
     told.missing.map(({ replica, reason }) => el("p", { class: "warning" }, coded(`The clients of replica ${replica} are not counted: ${reason}.`))),
-    Object.entries(TABLES).map(([key, heading]) => el("section", { class: "card" }, table([heading, ...FIGURES], told[key].map(row)))));
+    Object.entries(TABLES).map(([key, heading]) => el("section", { class: "card" },
+      el("h2", {}, `${heading}s`), table([heading, ...FIGURES], told[key].map(row)))));
 }
 
 const row = (each) => [{ "data-key": each.name }, el("span", { class: "path" }, pathText(each.name)),

@@ -257,7 +257,7 @@ def test_a_lease_names_its_holder_and_a_label_finds_a_hold_and_its_session(ensem
 def test_the_sessions_say_that_they_are_ordered_by_id_while_no_load_is_known(ensemble, visit, tab):
     with Probe(ensemble.address(1)) as busy, Probe(ensemble.address(1)):
         visit("sessions")
-        tab.shows(".sessions > .note", "so they are in the order of their ids")
+        tab.shows(".sessions > .note", "so the sessions are in the order of their ids")
         tab.check_layout("unmeasured")
         wait_for(lambda: busy.set("/", b"") and not tab.texts(".sessions > .note"), "a load shows")
 
