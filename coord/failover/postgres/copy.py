@@ -60,7 +60,7 @@ class Copy:
         A diverged server that has heard of a newer timeline refuses to start. *Aside*, it ignores
         such timelines. It can then be judged and rewound, but neither vote nor follow.
         """
-        self.server.refuse_if_unfit_to_start()
+        self.server.demand_whole_folder()
         await self.server.stop(0, 0)  # processes that have outlived a crash prevent a start
         if is_aside:
             self.sources.keep_name(self.folder.setting("primary_conninfo") or "")

@@ -86,7 +86,7 @@ class PostgresDriver:
 
     async def promote(self, order: Order) -> None:
         """Stop the unfenced copies if they answer, and make this one the primary."""
-        rewinding.refuse_if_rewinding(self._copy, "")
+        self._copy.server.demand_whole_folder()
         fence_by = trio.current_time() + LEAST_FENCE * order.timeout
         failure = None
         with self._limit(timing.LONG_LIMIT, order, "has not ended its promotion"):
@@ -153,7 +153,7 @@ class PostgresDriver:
     async def detach(self, order: Order) -> None:
         """Leave the source. A voter also replays all that it has received."""
         copy = self._copy
-        rewinding.refuse_if_rewinding(copy, "")
+        copy.server.demand_whole_folder()
         with self._limit(timing.LONG_LIMIT, order, "still replays its WAL, or is silent"):
             if copy.is_aside:
                 await copy.server.stop(timing.LAG_MAX * order.timeout, 0)

@@ -97,16 +97,16 @@ class Server:
                 self.send(unix.SIGKILL, pid)
         return is_orderly
 
-    def refuse_if_unfit_to_start(self) -> None:
+    def demand_whole_folder(self) -> None:
         """Leave a folder alone that is being filled or rewound, or is only a mount point."""
         if self.folder.rewind() is not Rewind.NONE:
-            raise StepError("it must not start before its rewind has ended")
+            raise StepError("it stays out until its rewind has ended")
         if not self.folder.has("global/pg_control"):
             raise StepError(f"{self.folder.path} has no database: mount its volume, or rebuild it")
 
     async def start(self) -> None:
         """Have the stopped server started as a standby. It may not answer yet."""
-        self.refuse_if_unfit_to_start()
+        self.demand_whole_folder()
         self.folder.write(STANDBY)
         self.folder.remove(PROMOTING)
         command = self.installation.start

@@ -356,8 +356,10 @@ def test_a_standby_that_has_only_heard_of_a_lost_timeline_follows_the_next_prima
 def test_a_rewind_that_was_cut_off_keeps_the_copy_from_starting_voting_and_following(start):
     _, b = start(2, has_voters=True)
     b.data.with_suffix(".rewinding").touch()
-    for name in ("probe", "follow", "detach", "promote"):
+    for name in ("probe", "follow"):
         assert "must be rebuilt" in str(b.failure(name))
+    for name in ("detach", "promote"):
+        assert "stays out" in str(b.failure(name))
     b.kill()
     b.step("demote")
     assert not b.pids()

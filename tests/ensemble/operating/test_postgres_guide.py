@@ -138,7 +138,12 @@ def test_the_page_leads_to_a_switch_an_upgrade_and_a_new_host():
 
         replace_the_third_host(hosts)
         commit(hosts, 3)
-        hosts.run(1, "touch /var/lib/postgresql/15/main.rewinding")
+        hosts.run(
+            1,
+            "ip link set eth0 down; touch /var/lib/postgresql/15/main.rewinding",
+            "export PGOPTIONS=--synchronous_commit=local",
+            "runuser -u postgres -- psql -c 'insert into log values (0)'",
+        )
         hosts.unplug(1)
         commit(hosts, 4)
         hosts.boot(1)
@@ -149,4 +154,5 @@ def test_the_page_leads_to_a_switch_an_upgrade_and_a_new_host():
         hosts.run(
             1, LOAD, until("coord failover status /postgres/primary | grep '0.1:5432 standby'")
         )
+        assert "is rewound" in hosts.run(1, "journalctl -u coord-failover@postgres")
         commit(hosts, 5)
