@@ -84,6 +84,18 @@ class Folder:
         lines += (_line(name, value) for name, value in settings.items() if value is not None)
         self.write(SETTINGS, b"".join(each + b"\n" for each in lines))
 
+    def stamp(self) -> int | None:
+        """Return a number that any write to the data changes; None if not all can be seen."""
+        errors, total = list[OSError](), 0
+        with suppress(OSError):  # tablespaces and the WAL may lie behind links
+            for folder, _, names in self.path.walk(on_error=errors.append, follow_symlinks=True):
+                total += hash(folder)
+                for path in map(folder.joinpath, names):
+                    status = path.lstat()
+                    total += hash((path, status.st_size, status.st_mtime_ns, status.st_ctime_ns))
+            return None if errors else total
+        return None
+
     def rewind(self) -> Rewind:
         """Rule 17: return the state of the last rewind. One that changed nothing is forgotten."""
         path = self.beside("rewinding")
@@ -115,10 +127,11 @@ class Folder:
 
     def pass_point_of_no_return(self, file: BinaryIO) -> None:
         """Note in the file of `rewinding` that the copy is ruined unless the rewind ends."""
-        file.seek(0)
-        file.write(_HARMFUL)
-        os.fsync(file.fileno())
-        _flush(self.path.parent)
+        with _explained(self.beside("rewinding")):
+            file.seek(0)
+            file.write(_HARMFUL)
+            os.fsync(file.fileno())
+            _flush(self.path.parent)
 
     def end_rewind(self) -> None:
         """Let the copy start, vote and follow again."""

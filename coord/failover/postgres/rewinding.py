@@ -87,22 +87,32 @@ async def rewind(copy: Copy, primary: str) -> None:
         await link.ask("checkpoint")
         await copy.link.ask("checkpoint")
     with folder.rewinding() as file:
+        copy.link.close()
+        await copy.server.stop(math.inf, 0)
         try:
-            copy.link.close()
-            await copy.server.stop(math.inf, 0)
             await _run(copy, primary, file, _SILENCE_S, "--dry-run", *options)
+            await _run_in_earnest(copy, primary, file, options)
+        except HopelessError:
+            raise
         except StepError:
             folder.end_rewind()
             await copy.server.start()
             raise
-        folder.pass_point_of_no_return(file)
-        try:
-            await _run(copy, primary, file, _LAST_SILENCE_S, *options)
-        except StepError as error:
-            raise HopelessError(copy, primary, f"its rewind has not ended ({error})") from None
         _restore(copy, primary, own_files)
         folder.end_rewind()
     await copy.server.start()
+
+
+async def _run_in_earnest(copy: Copy, primary: str, file: BinaryIO, options: list[str]) -> None:
+    """pg_rewind reads for most of its time, so a failure often leaves the copy whole."""
+    before = await trio.to_thread.run_sync(copy.folder.stamp)
+    copy.folder.pass_point_of_no_return(file)
+    try:
+        await _run(copy, primary, file, _LAST_SILENCE_S, *options)
+    except StepError as error:
+        if before is not None and before == await trio.to_thread.run_sync(copy.folder.stamp):
+            raise
+        raise HopelessError(copy, primary, f"its rewind has not ended ({error})") from None
 
 
 async def rewind_on_request(copy: Copy, primary: str) -> bool:

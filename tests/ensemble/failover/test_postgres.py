@@ -46,8 +46,9 @@ class Member(Database):
         self.order = Order(name=self.name, timeout=PATIENCE_S, duty=Duty.STANDBY)
         self.get_driver()
 
-    def get_driver(self, **replication):
-        installation = Installation(data=self.data, programs=programs(), start=self.start_command)
+    def get_driver(self, folder=None, **replication):
+        folder = folder or programs()
+        installation = Installation(data=self.data, programs=folder, start=self.start_command)
         self.driver = PostgresDriver(
             Copy(self.name, Server(installation), "postgres", replication), ()
         )
@@ -363,6 +364,25 @@ def test_a_rewind_that_was_cut_off_keeps_the_copy_from_starting_voting_and_follo
     b.kill()
     b.step("demote")
     assert not b.pids()
+
+
+@pytest.mark.parametrize(("harm", "is_ruined"), [("true", False), ('touch "$2/PG_VERSION"', True)])
+def test_a_rewind_that_fails_after_its_dry_run_ruins_the_copy_only_if_it_has_written(
+    start, harm, is_ruined
+):
+    a, _ = group = start(2, has_voters=True)
+    group.let_the_first_diverge()
+    (program := a.home / "pg_rewind").write_text(
+        f'#!/bin/sh\ncase "$*" in *--dry-run*) exit ;; esac\n{harm}\nexit 1\n'
+    )
+    program.chmod(0o755)
+    a.driver.close()
+    a.get_driver(a.home)
+    wait_for(a.role, "a restarts")
+    assert ("must be rebuilt" in str(a.failure("rewind", timeout=1))) == is_ruined
+    assert a.data.with_suffix(".rewinding").exists() == is_ruined
+    if not is_ruined:
+        assert wait_for(a.role, "a restarts") == "standby"
 
 
 def test_a_standby_whose_wal_is_gone_says_so(start):
