@@ -39,8 +39,8 @@ def run(*, hosts: str, path: str, data: str, timeout: float, **options: Any) -> 
     """Promote and demote the Redis of this host.
 
     The password comes from REDISCLI_AUTH. An ACL user needs INFO, REPLICAOF, CLIENT KILL,
-    SCRIPT KILL, FUNCTION KILL, CONFIG GET, and GET and SET of coord:position. With TLS, each
-    server's certificate must name its IP.
+    SCRIPT KILL, FUNCTION KILL, CONFIG GET, ACL WHOAMI, ACL DRYRUN, and GET and SET of
+    coord:position. With TLS, each server's certificate must name its IP.
 
     Nothing is promoted or demoted until `coord failover switch --to` has named the first primary.
     Signals and exit statuses are those of `coord failover run`.

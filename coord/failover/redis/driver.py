@@ -21,6 +21,9 @@ FENCE_LIMIT: Final = 0.03
 LINK_LIMIT: Final = 0.1
 POLL: Final = 0.002
 
+FENCE_MIN_S: Final = 0.3
+"""A connection with TLS and a login takes its time, however short T is."""
+
 _STEP_DOWN: Final = (
     ("REPLICAOF", *settings.NOBODY),
     # A proxy may not reach all of its connections, as those of a worker before a reload.
@@ -51,19 +54,19 @@ class RedisDriver:
             info = await self._info()
             self._demand_duty(order.duty, info)
             self._demand_loaded(info)
-            position, lasting = await position_of(self._link, info), None
-            if order.duty is Duty.PRIMARY:
-                lasting = await self._key.keep(info, order.floor)
             is_due = trio.current_time() >= self._examined_at + order.timeout / 2
             if is_due or order.duty is Duty.EITHER or self._findings.flaws:
                 self._findings = await settings.examine(self._link, info)
                 self._examined_at = trio.current_time()
+            position, lasting = await self._position(order.duty, info), None
+            if order.duty is Duty.PRIMARY:
+                lasting = await self._key.keep(info, order.floor)
             return Probe(position, lasting, is_cold(info), self._findings.flaws)
 
     async def promote(self, order: Order) -> None:
         """Make the unfenced copies replicas of nobody if they answer, and this one the primary."""
         with time_limit(timing.LONG_LIMIT * order.timeout, self._silence()):
-            with trio.move_on_after(FENCE_LIMIT * order.timeout):
+            with trio.move_on_after(max(FENCE_MIN_S, FENCE_LIMIT * order.timeout)):
                 async with trio.open_nursery() as nursery:
                     for name in order.unfenced:
                         nursery.start_soon(self._fence, name)
@@ -112,6 +115,18 @@ class RedisDriver:
         info = fields_of(text)
         self._pid = info["process_id"]
         return info
+
+    async def _position(self, duty: Duty, info: dict[str, str]) -> int:
+        """Read the position. If a setting hides the key, say what to change."""
+        try:
+            return await position_of(self._link, info)
+        except AnswerError as error:
+            flaws = self._findings.flaws
+            if not flaws or error.code not in ("MASTERDOWN", "NOPERM"):
+                raise
+            if duty is Duty.EITHER:  # only a probe that passes can hold up the first primary
+                return 0
+            raise StepError(f"{error}; {flaws}") from None
 
     def _demand_duty(self, duty: Duty, info: dict[str, str]) -> None:
         if duty is Duty.PRIMARY and not is_primary(info):

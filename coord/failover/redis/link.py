@@ -6,6 +6,7 @@ the Trio task itself, so no abandoned thread can promote a copy after its demoti
 
 import ssl
 from collections.abc import Sequence
+from contextlib import closing
 from typing import Any, Final
 
 import attrs
@@ -77,6 +78,24 @@ class Link:
             for command, each in zip(commands, answers, strict=True)
         ]
 
+    @property
+    def uses_tls(self) -> bool:
+        """Whether the connection is encrypted."""
+        login = self._login
+        return bool(login.tls or login.cacert or login.cert)
+
+    async def needs_login(self) -> bool:
+        """Return whether the server refuses a client without a password."""
+        if self._login.password is None:
+            return False
+        anonymous = attrs.evolve(self._login, user=None, password=None)
+        with closing(Link(self._name, anonymous)) as link:
+            try:
+                await link.ask(("PING",))
+            except StepError as error:
+                return isinstance(error, AnswerError) and error.code == "NOAUTH"
+        return False
+
     def close(self) -> None:
         """Close the connection."""
         if connection := self._connection:
@@ -121,7 +140,7 @@ class Link:
             "socket_timeout": _ABANDONED_S,
         }
         kind: Any = redis.Connection
-        if login.tls or login.cacert or login.cert:
+        if self.uses_tls:
             kind = redis.SSLConnection
             options |= {"ssl_certfile": login.cert, "ssl_keyfile": login.key}
             # The name must be checked, for redis-py trusts the system's authorities too. Python's

@@ -13,6 +13,7 @@ from coord.failover.driver import Duty, Order, StepError
 from coord.failover.redis.driver import RedisDriver
 from coord.failover.redis.link import Login
 from coord.failover.redis.position import KEY
+from coord.failover.redis.settings import flaws_in
 from coord.failover.rules.actions import Cause
 from tests.ensemble.failover import redis_rounds
 from tests.support import failover_hosts as example
@@ -169,6 +170,62 @@ async def test_an_acl_user_is_told_which_right_it_lacks(start):
         assert "no permissions to run the 'replicaof' command" in await a.flaws()
 
 
+@pytest.mark.parametrize(
+    ("rights", "said"),
+    [
+        ("~* +get +set +replicaof +client|kill", ""),
+        ("~* +get +set +replicaof", "'client|kill' command"),
+        ("~* +get +set +client|kill", "'replicaof' command"),
+        ("~* +get +replicaof +client|kill", "'set' command"),
+        ("~app:* +get +set +replicaof +client|kill", "key"),
+    ],
+)
+async def test_a_user_that_may_not_read_its_rights_is_told_too(start, rights, said):
+    a, b = start(2, f"user sidecar on >secret +info {rights}")
+    for each in (a, b):
+        login = Login(user="sidecar", password="secret")
+        with closing(RedisDriver(each.name, login)) as each.driver:
+            flaws = await each.flaws()
+        assert said in flaws if said else not flaws
+    assert (a.ask("ROLE")[0], a.ask("EXISTS", KEY)) == ("master", ["0"])
+
+
+async def test_a_renamed_command_is_named(start):
+    [a] = start(1, "rename-command CLIENT hidden")
+    assert "remove `rename-command CLIENT`" in await a.flaws()
+
+
+async def test_a_restarted_copy_without_stale_reads_is_told_its_line(start):
+    [a] = start(1, "replica-serve-stale-data no")
+    a.restart()
+    assert "write `replica-serve-stale-data yes`" in await a.flaws()
+    with pytest.raises(StepError, match="write `replica-serve-stale-data yes`"):
+        await a.step("probe")
+
+
+async def test_a_copy_that_could_not_log_in_at_its_primary_is_told_so(start):
+    [a] = start(1, "user sidecar on >secret ~* +@all")
+    with closing(RedisDriver(a.name, Login(user="sidecar", password="secret"))) as a.driver:
+        assert await a.flaws() == ""
+        a.ask("ACL", "SETUSER", "default", "off")
+        assert "write `masterauth PASSWORD`" in await a.flaws()
+
+
+@pytest.mark.parametrize(
+    ("running", "written", "line"),
+    [
+        ({"masterauth": "x"}, {"requirepass": "x"}, "masterauth PASSWORD"),
+        ({"tls-replication": "no"}, {}, "tls-replication yes"),
+        ({"tls-replication": "yes"}, {"tls-port": "6379"}, "tls-replication yes"),
+        ({"tls-replication": "yes", "masterauth": "x"}, {}, None),  # from the command line
+    ],
+)
+def test_a_copy_must_be_able_to_follow_also_after_a_restart(running, written, line):
+    written |= {"appendonly": "yes", "replicaof": "127.0.0.1 1"}
+    flaws = flaws_in(running, written, "redis.conf", uses_tls=True)
+    assert [each.split("`")[1] for each in flaws] == ([line] if line else [])
+
+
 # Changes of role
 
 
@@ -182,6 +239,16 @@ async def test_a_new_primary_that_crashes_at_once_keeps_the_position_of_its_elec
     assert (a.ask("ROLE")[0], b.ask("ROLE")[0]) == ("slave", "master")
     b.restart()
     assert (await b.step("probe")).position >= elected.position
+
+
+async def test_a_slow_old_primary_has_its_time_also_with_the_least_timeout(start):
+    a, b = start(2)
+    await b.step("probe")
+    with a.send("CLIENT", "PAUSE", "10000") as pauser:
+        assert pauser.recv(100) == b"+OK\r\n"
+        began = time.monotonic()
+        await b.step("promote", Duty.PRIMARY, unfenced=(a.name,), timeout=4)
+    assert time.monotonic() - began >= 0.3
 
 
 async def test_a_demotion_cuts_the_clients_of_a_primary_but_leaves_a_standby_alone(start):
