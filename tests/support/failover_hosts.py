@@ -158,7 +158,6 @@ def secure_redis_variables(folder: Path) -> dict[str, str]:
 def redis_client(name: str, timeout_s: float) -> Redis:
     """Return a client that repeats no command, with the environment's password and TLS."""
     (host, port), get = address_of(name), os.environ.get
-    tls = {"ssl_ca_certs": get("REDIS_CACERT"), "ssl_certfile": get("REDIS_CERT")}
     return Redis(
         host,
         port,
@@ -168,7 +167,8 @@ def redis_client(name: str, timeout_s: float) -> Redis:
         retry=Retry(NoBackoff(), 0),
         protocol=2,
         ssl="REDIS_CACERT" in os.environ,
-        **tls,
+        ssl_ca_certs=get("REDIS_CACERT"),
+        ssl_certfile=get("REDIS_CERT"),
     )
 
 

@@ -27,7 +27,7 @@ from redis import RedisError
 
 from coord import client
 from tests.support import failover_hosts as example
-from tests.support.commands import coord_here
+from tests.support.commands import run_coord
 from tests.support.failover_hosts import ELECTION, SIDECAR, Host, Writer, redis_client
 from tests.support.processes import PATIENCE_S, reserve_ports, wait_for
 from tests.support.runs import options
@@ -139,8 +139,10 @@ class Round:
         self.story.append(f"{fault} {victim.port} {seconds:.1f} s" + has_switch * ", switch")
         # The fault runs in this thread, for a process ends with the thread that has started it.
         with ThreadPoolExecutor() as operator:
-            switch = operator.submit(self.switch, target, max(-delay_s, 0)) if has_switch else None
-            time.sleep(max(delay_s, 0))
+            switch = operator.submit(self.switch, target) if has_switch else None
+            if switch and delay_s > 0:  # aim at the moments after the demotion has begun
+                wait_for(lambda: not self.announced or switch.done(), "the switch begins")
+                time.sleep(delay_s / 3)
             getattr(self, fault)(victim, seconds)
             if switch:
                 switch.result()
@@ -161,11 +163,10 @@ class Round:
         is_linked = sum("connected" in each for each in roles) == 2
         return states == ["primary", "standby", "standby"] and is_linked
 
-    def switch(self, target, delay_s):
-        time.sleep(delay_s)
+    def switch(self, target):
         count = len(self.terms)
         words = "--to", target.name, "--wait", f"{2 * self.timeout_s}s"
-        done = coord_here("failover", "switch", ELECTION, *words)
+        done = run_coord("failover", "switch", ELECTION, *words)
         if done.returncode or done.stderr:  # or it says that a fail-over has come first
             return
         with suppress(TimeoutError, RedisError), redis_client(target.name, 1) as link:
