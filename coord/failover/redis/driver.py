@@ -61,6 +61,7 @@ class RedisDriver:
             position, lasting = await self._position(order.duty, info), None
             if order.duty is Duty.PRIMARY:
                 lasting = await self._key.keep(info, order.floor)
+                position = max(position, self._key.offset_after(info))  # that saves a report
             return Probe(position, lasting, is_cold(info), self._findings.flaws)
 
     async def promote(self, order: Order) -> None:

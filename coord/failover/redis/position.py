@@ -73,6 +73,11 @@ class PositionKey:
         self._stored, self._lasting, self._quiet_at = wanted, lasting, _moment(fields_of(after))
         return lasting
 
+    def offset_after(self, info: Mapping[str, str]) -> int:
+        """Return the offset just after the key's last write; 0 if that was in another history."""
+        history, offset = self._quiet_at or ("", "0")
+        return int(offset) if history == info["master_replid"] else 0
+
     def forget(self) -> None:
         """Take note of a promotion, before which another primary has written the key."""
         self._stored, self._lasting, self._quiet_at = None, 0, None

@@ -121,7 +121,6 @@ async def test_a_copy_that_loads_its_data_is_starting_unless_it_keeps_restarting
 async def test_an_idle_primary_keeps_its_position_and_most_of_it_through_a_restart(start):
     a, _ = start(2)
     a.ask("PUBLISH", "events", "x" * 1000)
-    await a.step("probe", Duty.PRIMARY)
     idle = await a.step("probe", Duty.PRIMARY)
     assert await a.step("probe", Duty.PRIMARY) == idle
     a.restart()
