@@ -16,6 +16,7 @@ from abc import ABC, abstractmethod
 from contextlib import AsyncExitStack, ExitStack
 from contextvars import ContextVar
 from inspect import CO_ASYNC_GENERATOR, CO_GENERATOR
+from itertools import pairwise
 from opcode import opname
 from types import FrameType
 from typing import Any
@@ -160,8 +161,33 @@ def ends_within(frame: FrameType | None, outermost: FrameType | None) -> bool:
         is_generator = frame.f_code.co_flags & _GENERATOR
         if _is_at_with(frame) and not (is_generator and _yields_in_block(frame)):
             return True
-        frame = None if frame is outermost else frame.f_back
+        caller = None if frame is outermost else frame.f_back
+        if frame.f_code in _STACKS and caller and _closes(caller, frame.f_locals.get("self")):
+            return True
+        frame = caller
     return False
+
+
+def _closes(frame: FrameType, stack: object) -> bool:
+    """Whether a coroutine has `async with … as stack`, and cannot hand on the stack's blocks."""
+    names = [name for name, value in frame.f_locals.items() if value is stack]
+    code = frame.f_code
+    if len(names) != 1 or names[0] in code.co_cellvars or code.co_flags & _GENERATOR:
+        return False
+    if "pop_all" in code.co_names:
+        return False
+    is_bound = is_entering = False
+    steps = (each for each in dis.get_instructions(code) if each.opname != "EXTENDED_ARG")
+    for step, following in pairwise(steps):
+        if step.opname == "GET_AWAITABLE":
+            is_entering = step.arg == 1
+        elif step.opname == "END_SEND" and following.opname == "STORE_FAST":
+            is_bound |= is_entering and following.argval == names[0]
+        elif "LOAD_FAST" in step.opname:
+            loaded = step.argval if isinstance(step.argval, tuple) else (step.argval,)
+            if names[0] in (loaded[:-1] if following.opname == "LOAD_ATTR" else loaded):
+                return False  # other code gets the stack, and may call `pop_all`
+    return is_bound
 
 
 def _yields_in_block(frame: FrameType) -> bool:
