@@ -171,7 +171,7 @@ def is_among(path: Path, others: Iterable[Path]) -> bool:
 def keys_in(file: Path) -> dict[str, str]:
     """Return the keys of a zoo.cfg, and of its dynamic file if that exists. Raises OSError."""
     keys = dict(properties(file.read_text("utf-8-sig", "replace")))
-    if is_file(Path(keys.get("dynamicConfigFile", ""))):
+    if keys.get("dynamicConfigFile") and is_file(Path(keys["dynamicConfigFile"])):
         dynamic = Path(keys.pop("dynamicConfigFile"))
         keys.update(properties(dynamic.read_text("utf-8-sig", "replace")))
     return keys

@@ -395,3 +395,17 @@ def test_a_variable_may_name_a_file_in_a_closed_folder(image, tmp_path):
     image("/root/notes")
     with closed(tmp_path / "root"):
         assert image(ZOO_NOTES="/root/notes").faults() == []
+
+
+def test_closed_settings_that_cannot_matter_stop_no_ensemble(image, tmp_path):
+    image("/conf/zoo.cfg", "/opt/zookeeper/conf/zoo.cfg")
+    (tmp_path / "conf/zoo.cfg").write_text(TWO.replace(" ", "\n"))
+    with closed(tmp_path / "opt/zookeeper"):
+        assert image().faults() == []
+
+
+def test_a_closed_working_directory_stops_no_server(image, tmp_path, monkeypatch):
+    image("/opt/zookeeper/conf/zoo.cfg", "/root/notes")
+    monkeypatch.chdir(tmp_path / "root")
+    with closed(tmp_path / "root"):
+        assert image().faults() == []
