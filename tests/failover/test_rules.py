@@ -3,7 +3,7 @@
 import pytest
 from attrs import evolve
 
-from coord.failover.rules.actions import Outcome, Task
+from coord.failover.rules.actions import Outcome, Probe, Task
 from coord.failover.rules.candidates import refusal
 from coord.failover.rules.decisions import decide
 from coord.failover.rules.memory import Memory
@@ -50,3 +50,21 @@ def test_a_flawed_server_stops_only_a_switch_that_makes_it_a_voter(present, is_r
     election = Election(Phase.PRIMARY, "a", 1, last_primary="a", candidates=("b",), voters=voters)
     why = refusal(View(election, reports), Switch("b", 1))
     assert why == ("c is not prepared: set wal_log_hints = on" if is_refused else "")
+
+
+@pytest.mark.parametrize(
+    ("phase", "last", "own", "is_fit"),
+    [
+        (Phase.PRIMARY, 500, 499, True),
+        (Phase.PRIMARY, 500, 9000, False),
+        (Phase.VACANT, 500, 9000, False),
+        (Phase.VACANT, 400, 450, True),  # the last primary has restarted too
+    ],
+)
+def test_a_restarted_standby_that_is_ahead_of_a_whole_primary_is_unfit(phase, last, own, is_fit):
+    memory = Memory(name="b", timeout=1, has_position=True, has_follow=True, trusted_until=1)
+    holder, final = ("a", None) if phase is Phase.PRIMARY else ("", 500)
+    election = Election(phase, holder, 1, last_primary="a", final_position=final)
+    view = View(election, {"a": Report(position=last)})
+    memory.end(Task.PROBE, view, 0, Outcome(probe=Probe(own, is_cold=True)))
+    assert memory.report.is_healthy == is_fit
