@@ -291,7 +291,9 @@ class PostgresDriver:
         self._dead_since = math.inf if server.postmaster() else min(self._dead_since, now)
         is_due = now > self._dead_since + REVIVAL * order.timeout
         if is_due and (self._has_started or (await server.control()).state.startswith("in ")):
-            await self._start(is_aside=self._has_started and bool(order.primary))
+            # A rewound copy has not diverged. It is silent until it has got WAL from a source.
+            may_have_refused = self._has_started and not self._copy.folder.has(REWOUND)
+            await self._start(is_aside=may_have_refused and bool(order.primary))
 
 
 def _is_voter(order: Order) -> bool:

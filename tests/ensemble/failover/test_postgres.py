@@ -323,6 +323,18 @@ def test_a_voter_that_an_archive_keeps_from_starting_is_rewound_unasked(start):
     assert a.sql("show recovery_target_timeline") == ["latest"]
 
 
+def test_a_rewound_voter_that_crashes_before_it_has_answered_can_vote(start):
+    a, _ = group = start(2, has_voters=True)
+    group.let_the_first_diverge()
+    a.says("has diverged")
+    a.step("rewind")
+    a.kill()
+    a.eventually("follow", timeout=stretched(2))
+    a.step("detach")
+    assert a.sql("show recovery_target_timeline") == ["latest"]
+    wait_for(lambda: a.step("probe").is_at_rest, "a votes")
+
+
 def test_two_promotions_on_one_timeline_need_a_rebuild_whose_commands_work(start):
     a, b, c = group = start(3, has_voters=True)
     a.step("demote")
