@@ -24,6 +24,7 @@ REWOUND: Final = "coord.rewound"
 OWN_NAME: Final = "coord.name"
 """The user's `application_name` for this copy."""
 SETTINGS: Final = "postgresql.auto.conf"
+_DATABASE: Final = re.compile(r"base|global|pg_.*")
 _HARMLESS: Final = b"A rewind is being prepared, and has changed nothing yet.\n"
 _HARMFUL: Final = b"A rewind has begun. If it does not end, this copy must be rebuilt.\n"
 
@@ -56,12 +57,33 @@ class Folder:
             return file.read()
         return b""
 
-    def write(self, name: str | Path, content: bytes = b"") -> None:
+    def write(self, name: str | Path, content: bytes = b"", mode: int | None = None) -> None:
         """Replace a file, durably."""
         path = self.path / name
-        with _explained(path), self._draft(path, content) as (draft, _):
+        with _explained(path), self._draft(path, content) as (draft, file):
+            if mode is not None:
+                os.chmod(file.fileno(), mode)
             draft.replace(path)
             _flush(path.parent)
+
+    def make_folder(self, name: str | Path) -> None:
+        """Create a folder in the data folder, unless it is there."""
+        path = self.path / name
+        with _explained(path), suppress(FileExistsError):
+            owner = self.path.stat()
+            path.mkdir(owner.st_mode & 0o750)
+            if unix.geteuid() == 0:
+                unix.chown(path, owner.st_uid, owner.st_gid, follow_symlinks=False)
+            _flush(path.parent)
+
+    def users_entries(self) -> Iterator[tuple[Path, os.stat_result]]:
+        """Yield the relative path and the status of all but the database's own subfolders."""
+        for folder, subfolders, names in self.path.walk():
+            if folder == self.path:
+                subfolders[:] = (each for each in subfolders if not _DATABASE.fullmatch(each))
+            for path in map(folder.joinpath, subfolders + names):
+                with suppress(FileNotFoundError):
+                    yield path.relative_to(self.path), path.lstat()
 
     def remove(self, *names: str | Path) -> None:
         """Remove files if they are there."""

@@ -6,7 +6,8 @@ import signal
 import stat
 from collections.abc import Mapping
 from contextlib import closing
-from typing import BinaryIO, Final
+from pathlib import Path
+from typing import BinaryIO, Final, NamedTuple
 
 import trio
 from psycopg.conninfo import make_conninfo
@@ -28,6 +29,12 @@ _SILENCE_S: Final = 10
 """After so long, a silent primary is taken for dead."""
 _LAST_SILENCE_S: Final = 60
 """The same once giving up would ruin the copy."""
+
+
+class _File(NamedTuple):
+    content: bytes
+    mode: int | None = None
+    """The server refuses to start with a key that its group may read."""
 
 
 class HopelessError(StepError):
@@ -203,25 +210,28 @@ def _patience(seconds: int) -> dict[str, str]:
     }
 
 
-def _own_files(copy: Copy) -> dict[str, bytes]:
+def _own_files(copy: Copy) -> dict[Path, _File]:
     """Return the files to restore. Refuse one that would fail the rewind, but not its dry run."""
-    folder, files = copy.folder, {OWN_NAME: copy.folder.read(OWN_NAME)}
+    folder, files = copy.folder, {Path(OWN_NAME): _File(copy.folder.read(OWN_NAME))}
     owner = folder.path.stat().st_uid
-    for path in folder.path.iterdir():
-        if stat.S_ISREG((status := path.lstat()).st_mode):
-            if status.st_uid != owner or not status.st_mode & stat.S_IWUSR:
-                raise StepError(f"pg_rewind could not write {path}: move it, or make it writable")
-            if path.suffix in _OWN_FILES:
-                files[path.name] = folder.read(path.name)
+    for name, status in folder.users_entries():
+        is_file = stat.S_ISREG(status.st_mode)
+        is_writable = status.st_uid == owner and status.st_mode & stat.S_IWUSR
+        if not is_writable and (is_file or stat.S_ISDIR(status.st_mode)):
+            path = folder.path / name
+            raise StepError(f"pg_rewind could not write {path}: move it, or make it writable")
+        if is_file and name.suffix in _OWN_FILES:
+            files[name] = _File(folder.read(name), status.st_mode & 0o777)
     return files
 
 
-def _restore(copy: Copy, primary: str, own_files: Mapping[str, bytes]) -> None:
+def _restore(copy: Copy, primary: str, own_files: Mapping[Path, _File]) -> None:
     """The copy takes no connections until it has caught up, so it gets its source by file."""
     folder = copy.folder
-    for name, content in own_files.items():
-        if folder.read(name) != content:
-            folder.write(name, content)
+    for name, file in own_files.items():
+        for parent in reversed(name.parents):  # pg_rewind removes what the primary lacks
+            folder.make_folder(parent)
+        folder.write(name, file.content, file.mode)
     copy.store_source(primary)
     folder.remove(PROMOTING)
     folder.write(STANDBY)

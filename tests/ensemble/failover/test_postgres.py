@@ -285,6 +285,30 @@ def test_a_diverged_voter_is_rewound_with_passwords_and_tls_and_keeps_its_own_fi
     assert "secret" not in said
 
 
+def test_a_rewind_keeps_the_mode_of_a_key_and_the_settings_in_subfolders(start):
+    def give_own_files(member):
+        for name in ("server.key", "conf.d/host.conf", f"only/{member.host.port}/host.conf"):
+            (member.data / name).parent.mkdir(parents=True, exist_ok=True)
+            (member.data / name).write_text(member.name)
+            (member.data / name).chmod(0o600)
+        subprocess.run(["chown", "-R", "postgres:", member.data], check=True)
+        member.data.chmod(0o750)
+
+    a, _ = group = start(2, has_voters=True, prepare=give_own_files)
+    group.let_the_first_diverge()
+    a.says("has diverged")
+    shutil.chown(a.data / "conf.d/host.conf", "root")
+    assert "could not write" in str(a.failure("rewind"))
+
+    shutil.chown(a.data / "conf.d/host.conf", "postgres")
+    a.step("rewind")
+    a.eventually("follow")
+    for name in ("server.key", "conf.d/host.conf", f"only/{a.host.port}/host.conf"):
+        file = a.data / name
+        assert (file.read_text(), file.stat().st_mode & 0o777) == (a.name, 0o600)
+        assert file.parent.owner() == "postgres"
+
+
 def test_a_copy_that_refuses_to_start_is_rewound_by_hand_or_left_as_it_was(start):
     a, b = group = start(2)
     group.let_the_first_diverge()
