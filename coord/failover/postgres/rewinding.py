@@ -1,6 +1,8 @@
 """Rule 17: discards what the primary lacks, with pg_rewind. Nothing here may be cancelled."""
 
+import itertools
 import math
+import os
 import shlex
 import signal
 import stat
@@ -18,6 +20,7 @@ from coord.failover.postgres.copy import Copy
 from coord.failover.postgres.folder import OWN_NAME, PROMOTING, REWOUND, SETTINGS, STANDBY, Rewind
 from coord.failover.postgres.link import Link, words_of
 from coord.failover.postgres.polling import Polling
+from coord.failover.postgres.source import without_secrets
 from coord.failover.rules import lineage
 from coord.failover.rules.actions import Cause
 from coord.host import unix
@@ -47,10 +50,13 @@ class HopelessError(StepError):
 def how_to_rebuild(copy: Copy, primary: str) -> str:
     """Return the steps that replace the copy's data by the primary's."""
     server, data = copy.server, copy.folder.path
-    source = copy.sources.text(primary or "PRIMARY:5432")
+    source = without_secrets(copy.sources.text(primary or "PRIMARY:5432"))
+    # An earlier rebuild may have left its folder.
+    places = (copy.folder.beside(f"old{number or ''}") for number in itertools.count())
+    aside = next(each for each in places if not os.path.lexists(each))
     backup = [str(server.installation.programs / "pg_basebackup"), "-R", "-c", "fast"]
     commands = (
-        ["mv", "-T", str(data), str(copy.folder.beside("old"))],
+        ["mv", "-T", str(data), str(aside)],
         ["runuser", "-u", server.owner(), "--", *backup, "-d", source, "-D", str(data)],
         ["rm", "-f", str(copy.folder.beside("rewinding"))],
     )

@@ -18,6 +18,7 @@ from coord.failover.rules.state import Voters
 from coord.frozen import frozen
 
 _VOTER: Final = re.compile(r"coord_\d+_\d+")
+_SECRET: Final = re.compile(r"password|secret|^scram_")
 _INHERITED: Final = {"PGSSLMODE": "sslmode", "PGSSLROOTCERT": "sslrootcert"}
 
 
@@ -27,6 +28,12 @@ def words_in(text: str) -> dict[str, str]:
         return {key: str(value) for key, value in conninfo_to_dict(text).items()}
     except psycopg.ProgrammingError:
         raise ValueError("write words of primary_conninfo, such as user=replicator") from None
+
+
+def without_secrets(text: str) -> str:
+    """Return a connection string that other clients of coord may read."""
+    words = {key: value for key, value in words_in(text).items() if not _SECRET.search(key)}
+    return make_conninfo("", **words)
 
 
 def voter_name(voters: Voters, name: str, token: int) -> str:

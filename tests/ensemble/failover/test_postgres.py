@@ -367,7 +367,11 @@ def test_two_promotions_on_one_timeline_need_a_rebuild_whose_commands_work(start
     group.elect(b)
     b.step("demote")
     group.elect(c)
+    b.driver.close()
+    b.get_driver(sslpassword="secret")
+    (b.data.with_suffix(".old") / "base").mkdir(parents=True)
     error = b.says("must be rebuilt")
+    assert "secret" not in str(error)
     assert error.cause is Cause.OTHER
     assert "must be rebuilt" in b.rewind_by_hand(c).stderr
     assert c.step("probe").is_stalled
