@@ -163,6 +163,9 @@ class Server:
         variables = {key: value for key, value in os.environ.items() if not key.startswith(hidden)}
         if home := self.home():  # libpq gives up TLS if it cannot look into its HOME
             variables["HOME"] = str(home)
+        with suppress(KeyError, OSError):  # libpq would not fall back on the user's own file
+            if Path(variables["PGPASSFILE"]).owner() != self.owner():
+                del variables["PGPASSFILE"]
         return {"env": variables, "cwd": "/", "start_new_session": True}
 
     def _as_owner(self) -> dict[str, Any]:

@@ -425,6 +425,19 @@ def test_a_rewind_that_fails_after_its_dry_run_ruins_the_copy_only_if_it_has_wri
         assert wait_for(a.role, "a restarts") == "standby"
 
 
+def test_a_password_file_of_root_does_not_hide_that_of_postgres_from_pg_rewind(folder, monkeypatch):
+    (home := folder / "passwords").mkdir()
+    shutil.chown(home, "postgres")
+    (home / "pg_rewind").write_text('#!/bin/sh\nprintf %s "$PGPASSFILE"\n')
+    (home / "pg_rewind").chmod(0o755)
+    (file := home / "pgpass").touch(0o600)
+    monkeypatch.setenv("PGPASSFILE", str(file))
+    server = Server(Installation(data=home, programs=home, start=()))
+    assert trio.run(server.run, "pg_rewind") == ""
+    shutil.chown(file, "postgres")
+    assert trio.run(server.run, "pg_rewind") == str(file)
+
+
 def test_a_standby_whose_wal_is_gone_says_so(start):
     a, b = start(2, "wal_keep_size = 0")
     b.step("detach")
