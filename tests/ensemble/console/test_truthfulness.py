@@ -79,7 +79,7 @@ def browser(tmp_path_factory):
 def tab(browser):
     browser.call("Page.resetNavigationHistory")  # a full history may drop its newest entries
     yield browser
-    browser.call("Page.navigate", url="about:blank")
+    browser.leave()
     errors, browser.errors = browser.errors, []
     assert errors == []
 
