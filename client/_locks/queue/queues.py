@@ -50,7 +50,7 @@ class Queues:
         """Return the view of a queue. Add a contender at once: the view ends with its last one."""
         key = session, parent
         if (view := self._views.get(key)) is None:
-            introduction.offer(self.calls.loop, session)
+            introduction.offer(self.calls.loop, session, introduction.ROOM_BESIDE_LOCK)
             view = self._views[key] = QueueView(self._views, self.janitor, session, parent)
         return view
 

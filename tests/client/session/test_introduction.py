@@ -76,3 +76,12 @@ async def test_a_holders_host_and_pid_are_sent_to_coord_but_not_to_zookeeper(
 async def test_pending_omits_the_internal_requests_that_send_host_and_pid(zk):
     async with zk.lock("/x"):
         assert zk.pending() == []
+
+
+@pytest.mark.coord_only
+@pytest.mark.parametrize("in_flight", [1, 4])
+async def test_a_writer_that_fills_all_request_slots_introduces_itself(fake, in_flight):
+    async with fake.connect(in_flight=in_flight) as zk, trio.open_nursery() as nursery:
+        for _ in range(200):
+            nursery.start_soon(zk.set, "/", b"")
+    assert fake.requests[OpCode.INTRODUCE] == 1
