@@ -135,6 +135,8 @@ class ConsoleEdits:
         self._others = others
         self._one_history = trio.Lock()
         self._one_difference = trio.Lock()
+        self._one_write = trio.Lock()
+        """A repeated edit must see the outcome of the earlier try (rule 4 of editing)."""
         self._actions = {
             f"{ROOT}/preview-save": self._preview_save,
             f"{ROOT}/save": self._save,
@@ -304,7 +306,7 @@ class ConsoleEdits:
         session = ConsoleSession.at_own_replica(self._admit, request.peer)
         try:
             with trio.fail_after(WRITE_WITHIN_S):
-                async with session.stream, AsyncExitStack() as stack:
+                async with session.stream, self._one_write, AsyncExitStack() as stack:
                     await session.begin(_credential_of(request))
                     stack.push_async_callback(session.end)
                     has_begun = True

@@ -3,6 +3,7 @@
 import json
 import shutil
 from base64 import b64encode
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
 from http.client import HTTPConnection
 
@@ -171,3 +172,21 @@ def test_a_refusal_says_how_to_sign_in_or_which_methods_there_are(ensemble):
     assert (status, headers["Allow"]) == (405, "GET, HEAD, OPTIONS")
     status, _, headers = ask(ensemble, "/console/save", "PUT")
     assert (status, headers["Allow"]) == (405, "GET, HEAD, OPTIONS, POST")
+
+
+@pytest.mark.parametrize("place", ["save", "create", "delete"])
+def test_an_edit_that_is_repeated_before_its_reply_succeeds_and_writes_once(ensemble, zk, place):
+    zk.create("/old", b"old")
+    seen = json.loads(ensemble.get(1, "/console/znode?path=/old")[1])["revision"]
+    body = {"path": "/old", "seen": seen, "data": b64encode(b"new").decode()}
+    if place == "create":
+        body |= {"path": "/new", "was_missing": True}
+    elif place == "delete":
+        body["seen"] = json.loads(post(ensemble, "preview-delete", body)[1])["seen"]
+    with ThreadPoolExecutor(3) as pool:
+        with ensemble.paused(1):
+            tries = [pool.submit(post, ensemble, place, body) for _ in range(3)]
+            wait(tries, timeout=0.5)  # all reach the replica's socket
+        assert [each.result()[0] for each in tries] == [200] * 3
+    stat = zk.exists(body["path"])
+    assert (stat and stat.version) == {"save": 1, "create": 0, "delete": None}[place]
