@@ -165,7 +165,12 @@ class Round:
 
     def switch(self, target):
         count = len(self.terms)
-        words = "--to", target.name, "--wait", f"{2 * self.timeout_s}s"
+        words = (
+            f"--hosts={self.servers.hosts}",
+            "--to",
+            target.name,
+            f"--wait={2 * self.timeout_s}s",
+        )
         done = run_coord("failover", "switch", ELECTION, *words)
         if done.returncode or done.stderr:  # or it says that a fail-over has come first
             return
