@@ -11,7 +11,7 @@ from coord.failover.postgres import facts, flaws, rewinding
 from coord.failover.postgres.copy import Copy
 from coord.failover.postgres.facts import State
 from coord.failover.postgres.folder import PROMOTING, REWOUND, STANDBY
-from coord.failover.postgres.following import Follower
+from coord.failover.postgres.following import Follower, lead_to_another_voter
 from coord.failover.postgres.link import Link, listens
 from coord.failover.postgres.polling import Polling
 from coord.failover.postgres.rewinding import HopelessError
@@ -159,7 +159,12 @@ class PostgresDriver:
                 await copy.server.stop(timing.LAG_MAX * order.timeout, 0)
                 await self._start()
             await self._revive(order)
-            await self._state()
+            try:
+                await self._state()
+            except StepError:
+                if copy.folder.has(REWOUND):
+                    await lead_to_another_voter(copy, order)
+                raise
             await (copy.come_to_rest() if _is_voter(order) else copy.disconnect())
 
     async def stay(self, order: Order) -> None:

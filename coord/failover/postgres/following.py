@@ -5,7 +5,7 @@ only once it has replayed the term's mark.
 """
 
 import math
-from contextlib import AbstractContextManager, closing
+from contextlib import AbstractContextManager, closing, suppress
 from typing import Final
 
 import trio
@@ -14,9 +14,11 @@ from coord.failover.driver import Order, StepError, time_limit
 from coord.failover.postgres import facts, flaws, rewinding
 from coord.failover.postgres.copy import Copy
 from coord.failover.postgres.facts import State
+from coord.failover.postgres.folder import REWOUND
 from coord.failover.postgres.link import Link
 from coord.failover.postgres.polling import Polling
 from coord.failover.postgres.rewinding import HopelessError
+from coord.failover.postgres.server import Control
 from coord.failover.postgres.source import demand_for, voter_name
 from coord.failover.rules import lineage, timing
 from coord.failover.rules.actions import Cause
@@ -26,6 +28,31 @@ _OLDEST_WAL: Final = """
 select min(('x' || substr(name, 9, 8))::bit(32)::bigint * 4294967296
     + ('x' || substr(name, 17, 8))::bit(32)::bigint * bytes_per_wal_segment)
 from pg_ls_waldir(), pg_control_init() where name ~ '^[0-9A-F]{24}$'"""
+
+
+async def lead_to_another_voter(copy: Copy, order: Order) -> None:
+    """Give a rewound copy a source while there is no primary. It cannot vote until it answers.
+
+    It connects under a name that no commit waits for. The mark shows that the other voter has
+    followed the primary from which the copy was rewound.
+    """
+    control, mark = await copy.server.control(), copy.folder.read(REWOUND)
+    for name in order.voters.names if order.voters else ():
+        if name == order.name:
+            continue
+        with suppress(StepError), trio.move_on_after(timing.SHORT_LIMIT * order.timeout):
+            other = await facts.lineage_of_standby(name, copy.login)
+            has_mark = any(b"%d" % each.token == mark for each in other.marks)
+            if has_mark and _has_needed_wal(other, other.position, control):
+                copy.store_source(name)
+                return
+
+
+def _has_needed_wal(source: Lineage, end: float, control: Control) -> bool:
+    """Whether a source, whose last timeline has this end, can make a rewound copy consistent."""
+    numbers = [each.number for each in source.history]
+    ends = dict(zip(numbers, [*(each.begin for each in source.history[1:]), end], strict=True))
+    return control.least_position <= ends.get(control.least_timeline, 0)
 
 
 class Follower:
@@ -61,11 +88,7 @@ class Follower:
         control = await copy.server.control()
         with self._limit_for_primary():
             primary = await facts.lineage_of_primary(name, copy.login)
-        numbers = [each.number for each in primary.history]
-        ends = dict(
-            zip(numbers, [*(each.begin for each in primary.history[1:]), math.inf], strict=True)
-        )
-        if control.least_position > ends.get(control.least_timeline, 0):
+        if not _has_needed_wal(primary, math.inf, control):
             raise HopelessError(copy, name, f"after its rewind it needs WAL that {name} lacks")
         copy.store_source(name)
 

@@ -98,6 +98,7 @@ async def rewind(copy: Copy, primary: str) -> None:
         closing(Link(primary, {**copy.login, **_patience(_SILENCE_S)})) as link,
     ):
         await link.ask("checkpoint")
+        [[mark]] = await link.ask(f"select max(token) from {facts.MARKS}")
         await copy.link.ask("checkpoint")
     with folder.rewinding() as file:
         copy.link.close()
@@ -112,6 +113,7 @@ async def rewind(copy: Copy, primary: str) -> None:
             await copy.server.start()
             raise
         _restore(copy, primary, own_files)
+        folder.write(REWOUND, mark.encode())
         folder.end_rewind()
     await copy.server.start()
 
@@ -241,4 +243,3 @@ def _restore(copy: Copy, primary: str, own_files: Mapping[Path, _File]) -> None:
     copy.store_source(primary)
     folder.remove(PROMOTING)
     folder.write(STANDBY)
-    folder.write(REWOUND)

@@ -359,6 +359,32 @@ def test_a_rewound_voter_that_crashes_before_it_has_answered_can_vote(start):
     wait_for(lambda: a.step("probe").is_at_rest, "a votes")
 
 
+def test_a_rewound_voter_whose_primary_dies_gets_its_last_wal_from_the_other_voter(start):
+    a, b, c = group = start(3, has_voters=True)
+    c.step("detach")
+    group.let_the_first_diverge()
+    c.eventually("follow")
+    a.says("has diverged")
+    a.start_command, command = ("true",), a.start_command
+    a.driver.close()
+    a.get_driver()
+    write = "insert into log values (0); commit; perform pg_sleep(0.001)"
+    with b.send(f"do $$ begin loop {write}; end loop; end $$"):
+        a.step("rewind", timeout=1)
+        b.sql("insert into log values (3)")
+        b.kill()
+    a.start_command = command
+    a.log.write_text("")
+    a.boot()
+    wait_for(lambda: "could not connect to the primary" in a.log.read_text(), "a lacks WAL")
+
+    for each in (c, a):
+        each.eventually("detach", primary="")
+    assert a.step("probe").mark == 20
+    assert 2 in a.numbers()
+    wait_for(lambda: a.step("probe").is_at_rest, "a votes")
+
+
 def test_two_promotions_on_one_timeline_need_a_rebuild_whose_commands_work(start):
     a, b, c = group = start(3, has_voters=True)
     a.step("demote")
