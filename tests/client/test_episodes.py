@@ -30,6 +30,9 @@ MAY_DIFFER = {
     "Prover.<Proofs>": "the same object",
     "Session.id": "a new session has its own",
     "Session.password": "a new session has its own",
+    "Session.is_introduced": "a session introduces itself after 5 s",
+    "Session.offered_on": "the same",
+    "on_write": "called once, after the first write on a connection",
     "<running>": "zxids and xids",
     "SessionLoop.<number>": "the zxid grows with each write",
     "zxid": "grows with each write",
@@ -161,8 +164,10 @@ async def test_a_client_is_as_new_after(fake, episode):
         zk._calls.loop.live.try_pings()  # each connection learns that once
         await trio.sleep(2)  # a shorter connection would count as a failure
         tasks = task_names(zk._nursery)
-        counters = {"instruments": "counters"}
-        await twice_async(zk, until_idle, may_differ=MAY_DIFFER | counters, may_grow=MAY_GROW)
+        counters = {"instruments": "counters, one for each operation"}
+        await twice_async(
+            zk, until_idle, may_differ=MAY_DIFFER | counters, may_grow=MAY_GROW | counters
+        )
 
 
 # Threads and asyncio.
