@@ -4,6 +4,7 @@ import os
 import select
 import shutil
 import signal
+import socket
 import subprocess
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -13,6 +14,7 @@ from typing import Any
 
 import psycopg
 
+from coord.failover.driver import address_of
 from tests.support.failover_hosts import SIDECAR, Host, Writer, switch, wait_for_states
 from tests.support.postgres import postgres_missing, postgres_programs
 from tests.support.processes import PATIENCE_S, wait_for
@@ -189,6 +191,8 @@ def postgres_session(
             return [each.status for each in results] == [psycopg.pq.ExecStatus.COMMAND_OK]
 
         if name := target():
+            # libpq would wait a second for a dead host, and so miss the next announcement.
+            socket.create_connection(address_of(name), 0.05).close()
             with suppress(psycopg.Error), closing(connect(name, patience_s)) as connection:
                 while writer.write(store):
                     pass
