@@ -24,7 +24,7 @@ from coord.console.lock_counts import Census, QueueReader, census
 from coord.console.locks import LockView
 from coord.console.paging import Pager, Query
 from coord.console.readers import Reports, find_reports, readers
-from coord.console.scans import ReusedScan, sharing_ms
+from coord.console.scans import SCAN_SHARED_MS_MAX, ReusedScan, sharing_ms
 from coord.console.search import TreeSearch
 from coord.console.sessions import SessionView
 from coord.console.simulator.runs import Simulator
@@ -122,14 +122,16 @@ class Console:
         self._is_of_dev = is_of_dev
         self._dates = HoldDates(replica)
         self._timeline = ReplicaTimeline(replica, events)
-        shared_ms = partial(sharing_ms, replica)
+        shared_ms = partial(sharing_ms, replica, SCAN_SHARED_MS_MAX)
         self._census = ReusedScan[Census](clocks.now_ms, shared_ms)
         self._possessions = ReusedScan[Any](clocks.now_ms, shared_ms)
         self._listings = ReusedScan[Pager](clocks.now_ms)
         self._reports = ReusedScan[Reports](clocks.now_ms, shared_ms)
         self._index = ReusedScan[SearchIndex](clocks.now_ms, shared_ms)
         self._long_queues = ReusedScan[RecipeQueue](clocks.now_ms, shared_ms, rest_times=0)
-        self._pages = ReusedScan[dict[str, Any]](clocks.now_ms, shared_ms, rest_times=0)
+        self._pages = ReusedScan[dict[str, Any]](
+            clocks.now_ms, partial(sharing_ms, replica), rest_times=0
+        )
         self.chores = self._collect, self._timeline.take_sample
         self._simulator = Simulator(chance)
         self._answers: dict[str, Answer] = {

@@ -20,6 +20,9 @@ POLL_MS: Final = 2000
 """The pause between two requests of a page."""
 SHARED_FROM: Final = 1000
 """From this many sessions, connections and ephemeral znodes, viewers share the replica's work."""
+ITEMS_PER_MS: Final = 2
+SCAN_SHARED_MS_MAX: Final = 5000
+"""Viewers share a scan 1 ms longer for each ITEMS_PER_MS of those, up to this long."""
 
 T = TypeVar("T")
 
@@ -59,15 +62,15 @@ def scan(
     return True
 
 
-def sharing_ms(replica: Replica) -> int:
+def sharing_ms(replica: Replica, most_ms: int = POLL_MS) -> int:
     """Return for how long all viewers share a scan or an answer at least.
 
     A small ensemble answers each request anew. In a large one that would cost too much, so further
-    viewers get what was found for the first.
+    viewers get what was found for the first: for one poll, or with its size for up to `most_ms`.
     """
     machine = replica.machine
     size = machine.session_count + machine.ephemeral_count + len(replica.clients.connections)
-    return POLL_MS if size >= SHARED_FROM else 0
+    return min(max(POLL_MS, size // ITEMS_PER_MS), most_ms) if size >= SHARED_FROM else 0
 
 
 class ReusedScan(Generic[T]):
