@@ -81,18 +81,18 @@ class Link:
     async def _connect(self) -> PGconn:
         words = {"options": _SESSION, "client_encoding": "UTF8", **self._login}
         words |= await _resolved(self._name)
-        self._connection = connection = pq.PGconn.connect_start(make_conninfo("", **words).encode())
+        self._connection = pgconn = pq.PGconn.connect_start(make_conninfo("", **words).encode())
         status: int = pq.PollingStatus.WRITING
         while status != pq.PollingStatus.OK:
-            if status == pq.PollingStatus.FAILED or connection.status == pq.ConnStatus.BAD:
-                raise psycopg.OperationalError(connection.get_error_message())
+            if status == pq.PollingStatus.FAILED or pgconn.status == pq.ConnStatus.BAD:
+                raise psycopg.OperationalError(pgconn.get_error_message())
             if status == pq.PollingStatus.READING:
-                await trio.lowlevel.wait_readable(connection.socket)
+                await trio.lowlevel.wait_readable(pgconn.socket)
             else:
-                await trio.lowlevel.wait_writable(connection.socket)
-            status = connection.connect_poll()
-        connection.nonblocking = 1
-        return connection
+                await trio.lowlevel.wait_writable(pgconn.socket)
+            status = pgconn.connect_poll()
+        pgconn.nonblocking = 1
+        return pgconn
 
 
 async def _answer(connection: PGconn) -> tuple[list[Row], str]:
