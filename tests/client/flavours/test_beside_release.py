@@ -14,7 +14,8 @@ from tests.support.servers import CoordEnsemble
 pytestmark = pytest.mark.costly
 
 PROGRAM = """
-import client, trio
+import trio
+{importing}
 
 async def main():
     async with client.connect(input(), session_timeout=40) as zk:
@@ -37,9 +38,16 @@ It holds until the next line of input. An empty line in place of an expression e
 """
 
 
+def program_of(revision):
+    """Return the command for a release's client, and the argument with which it does not wait."""
+    is_early = RELEASES.index(revision) <= RELEASES.index("8eeda265")
+    source = PROGRAM.format(importing="import client" if is_early else "from coord import client")
+    return [sys.executable, "-c", source], "wait=False" if is_early else "timeout=0"
+
+
 @pytest.mark.parametrize("revision", RELEASES)
 def test_locks_exclude_those_of_each_release_and_queues_are_shared(hosts, zk, unpacked, revision):
-    program = [sys.executable, "-c", PROGRAM]
+    program, at_once = program_of(revision)
     with scripted_program(program, unpacked(revision)) as release:
         release(hosts)
         for ours, theirs, holders in (
@@ -51,7 +59,7 @@ def test_locks_exclude_those_of_each_release_and_queues_are_shared(hosts, zk, un
             (lambda **given: zk.lease("/l", 60, **given), 'lease("/l", 60', []),
         ):
             with ours():
-                assert release(f"zk.{theirs}, wait=False)") == f"taken by {holders}"
+                assert release(f"zk.{theirs}, {at_once})") == f"taken by {holders}"
             assert release(f"zk.{theirs})") == "held"
             with pytest.raises(trio.WouldBlock), ours(timeout=0):
                 raise AssertionError
@@ -83,11 +91,12 @@ def test_only_coords_servers_keep_reservations(real_server, zk):
 def test_locks_of_older_coord_versions_and_reservations_exclude_each_other(
     hosts, zk, unpacked, revision
 ):
-    with scripted_program([sys.executable, "-c", PROGRAM], unpacked(revision)) as release:
+    program, at_once = program_of(revision)
+    with scripted_program(program, unpacked(revision)) as release:
         release(hosts)
         for theirs in ("lock", "read_lock", "lead"):
             with zk.reservation("/x", zk.reserve("/x", 600, b"me").id):
-                assert release(f'zk.{theirs}("/x", wait=False)') == "taken by [b'me']"
+                assert release(f'zk.{theirs}("/x", {at_once})') == "taken by [b'me']"
         began = time.monotonic()
         zk.reserve("/x", 1)
         assert release('zk.lock("/x")') == "held"
