@@ -268,6 +268,7 @@ async def test_a_follower_leaves_only_a_replica_that_does_not_keep_up(
         servers.connect(auth=[("digest", "super:secret")], session_timeout=40) as zk,
         trio.open_nursery() as nursery,
     ):
+        await trio.sleep(10)  # the session's introduction is a write that `guarded` lacks
         first, logs = replica_of(zk), {i: ManualCheckpointer(guarded) for i in servers.replicas}
         for replica, log in logs.items():
             offer(servers, replica, LiveBackups(log))
