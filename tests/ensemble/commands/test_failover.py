@@ -74,8 +74,8 @@ def test_a_switch_and_sigint_move_the_primary(ensemble, monkeypatch):
         first = wait_for_states("primary", "standby")["primary"]
         second = example.switch()
         assert {first, second} == {"a", "b"}
-        for name in (second, first):
-            assert wait_for_states(*["primary", "standby"][: len(sidecars)])["primary"] == name
+        for name, other in ((second, "standby"), (first, "absent")):
+            assert wait_for_states("primary", other)["primary"] == name
             sidecars[name].send_signal(signal.SIGINT)
             assert sidecars.pop(name).wait() == 130
     assert coord_here("get", ELECTION).stdout == ""
