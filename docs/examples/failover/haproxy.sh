@@ -25,11 +25,11 @@ point)
     flock "$(dirname "$config")" sed -i \
         "s/^\([[:space:]]*server $section-primary\) .*/\1 ${primary:-127.0.0.1:1 disabled}/" \
         "$config" || exit
-    # A restart of this script must not cut the connections to the right primary.
-    in_use=$(tell "show servers state $section" | awk '$6 == 2 { print $5 ":" $19 }')
-    [ -n "$primary" ] && [ "$primary" = "$in_use" ] && exit
     orders="set server $server state maint; shutdown sessions server $server"
     if [ -n "$primary" ]; then
+        # A restart of this script must not cut the connections to the right primary.
+        in_use=$(tell "show servers state $section" | awk '$6 == 2 { print $5 ":" $19 }')
+        [ "$primary" = "$in_use" ] && exit
         orders="$orders; set server $server addr ${primary%:*} port ${primary##*:}"
         orders="$orders; set server $server state ready"
     fi
