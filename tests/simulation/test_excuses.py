@@ -14,7 +14,7 @@ from tests.simulation.reserving import ReservingRun
 from tests.simulation.run import Run
 from tests.simulation.timeouts import ImpatientRun
 
-pytestmark = needs_device
+pytestmark = [needs_device, pytest.mark.usefixtures("introductions_only_with_locks")]
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,8 @@ from tests.simulation.bank.first_seeds import first_seeds, seeds_for
 from tests.simulation.bank.seed_search import BANK, OF_LIBRARY_RUNS, first_catch
 from tests.simulation.device import needs_device
 
+pytestmark = pytest.mark.usefixtures("introductions_only_with_locks")
+
 
 def test_each_recorded_seed_belongs_to_a_known_bug():
     assert set(first_seeds()) <= {bug.__name__ for bug in BANK}

@@ -37,6 +37,8 @@ def known(cause, seed, invariant, **changes):
     return pytest.param(attrs.evolve(plan, **changes), invariant, marks=mark, id=str(seed))
 
 
+pytestmark = pytest.mark.usefixtures("introductions_only_with_locks")
+
 MANY = 3 * "AB"
 """The sites of three times as many holders as usual, which makes a rare loss of a lock likelier."""
 KNOWN_FAILURES = [
