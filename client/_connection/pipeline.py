@@ -348,11 +348,6 @@ class Pipeline:
             return 0
         return self._in_flight - len(self._pending)
 
-    @property
-    def is_busy(self) -> bool:
-        """Whether it has requests that are not answered."""
-        return bool(self._pending)
-
     def requests(self) -> Iterator[Pending]:
         """Return the requests that wait for replies, except pings and credentials."""
         return iter(self._pending)

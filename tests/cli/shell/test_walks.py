@@ -30,7 +30,7 @@ async def test_a_tree_takes_a_round_trip_for_hundreds_of_znodes(shell, capfd, mo
     post, waits = SessionConnection.post, []
 
     def counted(connection, pending):
-        waits.append(not connection.is_busy)
+        waits.append(not any(connection.requests()))
         post(connection, pending)
 
     monkeypatch.setattr(SessionConnection, "post", counted)
