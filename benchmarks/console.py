@@ -192,12 +192,18 @@ def loop_share(run: NeighbourRun, requests: Sequence[str], seconds: float) -> fl
     return share
 
 
-def print_viewers(run: NeighbourRun, session: int, seconds: float) -> None:
-    idle = loop_share(run, [], seconds)
-    print(f"{f'idle: {1000 * idle:.0f} ms/s':<18}{'1 viewer':>12}{f'{VIEWERS} viewers':>12}")
-    for title, requests in viewed(session).items():
-        shares = (loop_share(run, some, seconds) - idle for some in (requests[:1], requests))
-        print(f"{title:<18}" + "".join(f"{1000 * each:>12.0f}" for each in shares), flush=True)
+def print_viewers(run: NeighbourRun, session: int, seconds: float, rounds: int) -> None:
+    """Measure all cells in turn, in each round: the idle replica's own time drifts."""
+    pages = viewed(session)
+    cells = {("idle", 0): [], **{(e, n): pages[e][:n] for e in pages for n in (1, VIEWERS)}}
+    ms = dict.fromkeys(cells, 0.0)
+    for _ in range(rounds):
+        for cell, requests in cells.items():
+            ms[cell] += 1000 * loop_share(run, requests, seconds) / rounds
+    idle = ms["idle", 0]
+    print(f"{f'idle: {idle:.0f} ms/s':<18}{'1 viewer':>12}{f'{VIEWERS} viewers':>12}")
+    for title in pages:
+        print(f"{title:<18}" + "".join(f"{ms[title, n] - idle:>12.0f}" for n in (1, VIEWERS)))
 
 
 def main(arguments: Sequence[str]) -> None:
@@ -210,7 +216,7 @@ def main(arguments: Sequence[str]) -> None:
         replicas=3,
         rounds=3,
         checkout=REPOSITORY,
-        seconds=20.0,
+        seconds=15.0,
         no_browser=False,
         no_pages=False,
     )
@@ -226,7 +232,7 @@ def main(arguments: Sequence[str]) -> None:
         print_version(ensemble)
         run = stack.enter_context(NeighbourRun(lambda: ensemble))
         session = populate(run, given.children, given.sessions)
-        print_viewers(run, session, given.seconds)
+        print_viewers(run, session, given.seconds, given.rounds)
         if given.no_pages:
             return
         headings = ("answer", "cpu", "write", "loop", "browser")
