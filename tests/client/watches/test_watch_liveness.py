@@ -97,6 +97,7 @@ async def test_a_cache_finds_changes_and_rights_that_sent_no_event(zk, ann):
             await cache.wait_until(lambda tree: "/b" in tree)
 
 
+@pytest.mark.fake_only("a tree in which no earlier test's session expires")
 async def test_watches_check_nothing_while_nobody_writes(fake, zk):
     grow(fake, "/app", "/other")
     async with zk.cache("/app"), zk.watch("/other") as states:
