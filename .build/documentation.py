@@ -23,7 +23,7 @@ from coord.client import testing
 MADE_BY_USERS = {"Auth", "Backoff", "ClientConfig", "Codec", "Instance", "Tls"}
 """Classes whose arguments are explained as those of a function."""
 
-SHARED = "coord.wire."
+SHARED = "coord.base.wire."
 """Where names are from that the library shares with the server: their documentation knows of no
 client, so they are shown where they are used. What is "never sent" to a client need not be."""
 

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from markdown_text import document, paragraph, table
 
-from coord.gateway.metrics import LABELS, METRICS
+from coord.programs.gateway.metrics import LABELS, METRICS
 
 ROOT = Path(__file__).resolve().parents[1]
 PAGE = ROOT / "docs/reference/metrics.md"
@@ -78,7 +78,7 @@ def declared_in(function: ast.FunctionDef) -> Iterator[Declaration]:
 
 
 def replica_metrics() -> list[Declaration]:
-    source = ast.parse((ROOT / "coord/status/metrics.py").read_text(encoding="utf-8"))
+    source = ast.parse((ROOT / "coord/core/status/metrics.py").read_text(encoding="utf-8"))
     functions = [node for node in source.body if isinstance(node, ast.FunctionDef)]
     return [metric for function in functions for metric in declared_in(function)]
 

@@ -36,8 +36,8 @@ from typing import NamedTuple
 from benchmarks.neighbour_loads import fill
 from benchmarks.neighbour_run import SESSION_MS, NeighbourRun, loop_seconds, read_on
 from benchmarks.neighbours import CoordWithConsole
-from coord.failover import znodes
-from coord.failover.rules.state import Election, Phase, Report
+from coord.programs.failover import znodes
+from coord.programs.failover.rules.state import Election, Phase, Report
 from tests.support.browser import CHROMIUM, ChromiumTab, chromium
 from tests.support.probe import Probe
 from tests.support.processes import REPOSITORY

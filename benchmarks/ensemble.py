@@ -33,7 +33,7 @@ from benchmarks.load import (
 )
 from benchmarks.login import login_at
 from benchmarks.workloads import EncodedRequests
-from coord.text.duration import seconds_of
+from coord.base.text.duration import seconds_of
 from tests.support.machine import NotCompiled, slow_disk, slow_links
 from tests.support.processes import reserve_ports
 from tests.support.runs import print_version

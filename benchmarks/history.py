@@ -19,9 +19,10 @@ from pathlib import Path
 
 from benchmarks.ensemble import TICK_MS, connect
 from benchmarks.load import LoadSession, close
-from coord import client, jute
-from coord.wire.numbers import CreateFlag, OpCode
-from coord.wire.requests import CreateRequest, DeleteRequest
+from coord import client
+from coord.base import jute
+from coord.base.wire.numbers import CreateFlag, OpCode
+from coord.base.wire.requests import CreateRequest, DeleteRequest
 from tests.support.servers import CoordEnsemble
 
 RELEASES = 20

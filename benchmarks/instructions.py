@@ -27,12 +27,13 @@ from benchmarks import workloads
 from benchmarks.ensemble import TICK_MS, connect, prepare, run_out
 from benchmarks.load import LoadSession, close
 from benchmarks.workloads import EncodedRequests
-from coord import client, jute
-from coord.replica.clients.revocation import RECORDED_MS
-from coord.state.passwords import SALT_BYTES, digest_id, proof_of, salted
-from coord.storage.write_ahead import AHEAD, FRAME_BYTES_MAX
-from coord.wire.numbers import OpCode, UserAction, Xid
-from coord.wire.requests import AuthRequest, ChangeUserRequest, ReconfigRequest, SetDataRequest
+from coord import client
+from coord.base import jute
+from coord.base.wire.numbers import OpCode, UserAction, Xid
+from coord.base.wire.requests import AuthRequest, ChangeUserRequest, ReconfigRequest, SetDataRequest
+from coord.core.replica.clients.revocation import RECORDED_MS
+from coord.core.state.passwords import SALT_BYTES, digest_id, proof_of, salted
+from coord.server.storage.write_ahead import AHEAD, FRAME_BYTES_MAX
 from tests.support.commands import run_python
 from tests.support.machine import NotCompiled, slow_clock
 from tests.support.processes import wait_for

@@ -24,7 +24,7 @@ import attrs
 
 from benchmarks.login import BenchmarkLogin
 from benchmarks.workloads import EncodedRequests, text
-from coord.wire.connection import SHARED_RECORDS
+from coord.base.wire.connection import SHARED_RECORDS
 
 RECEIVE_BYTES = 1 << 15
 """The size of a read. It exceeds a TLS record, because epoll misses data in the TLS buffer."""

@@ -25,7 +25,7 @@ from zlib import adler32
 
 from benchmarks.neighbour_run import NeighbourRun, own_megabytes
 from coord.client import blocking
-from coord.zookeeper.snapshots import HEAD, STORED_STAT
+from coord.server.zookeeper.snapshots import HEAD, STORED_STAT
 from tests.support import frames as f
 from tests.support.probe import ClosedError, Probe
 from tests.support.processes import REPOSITORY

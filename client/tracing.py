@@ -13,9 +13,9 @@ from typing import Final
 from opentelemetry import metrics, trace
 from opentelemetry.trace import Span, SpanKind, Status, StatusCode
 
+from coord.base.wire.numbers import EventType
 from coord.client._base.inputs.arguments import refuse_fraction
 from coord.client._base.instruments import Call, Instrument, LockWait, State
-from coord.wire.numbers import EventType
 
 PATHS_MAX: Final = 50
 FOLDERS_MAX: Final = 20

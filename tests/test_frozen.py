@@ -1,4 +1,4 @@
-"""A class of `coord.frozen`, whose methods are generated at first use, acts like one of attrs."""
+"""A class of `frozen`, whose methods are generated at first use, acts like one of attrs."""
 
 import copy
 import inspect
@@ -14,7 +14,7 @@ from typing import ClassVar
 import attrs
 import pytest
 
-from coord import frozen
+from coord.base import frozen
 from tests.support.commands import run
 
 
@@ -139,8 +139,8 @@ def test_a_pickle_opens_in_a_process_that_has_not_used_the_class():
 
 
 EACH_CLASS = """
-import inspect, coord.cli.locks.hold, coord.cli.shell.running, coord.client.blocking, coord.server
-from coord.frozen import _twin_makers
+import inspect, coord.cli.locks.hold, coord.cli.shell.running, coord.client.blocking,
+coord.server.main from coord.base.frozen import _twin_makers
 
 twins = {cls: make_twin for cls, make_twin in _twin_makers.items() if make_twin}
 assert len(twins) > 100

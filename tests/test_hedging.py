@@ -6,7 +6,7 @@ The tests of backups and history show its normal use.
 import pytest
 import trio
 
-from coord.hedging import HEDGE_AFTER_S, Hedge
+from coord.base.hedging import HEDGE_AFTER_S, Hedge
 
 
 @pytest.mark.parametrize("ready_at", [HEDGE_AFTER_S, 100])

@@ -6,7 +6,7 @@ from typing import Annotated, Any
 import attrs
 import pytest
 
-from coord import jute
+from coord.base import jute
 
 pytestmark = pytest.mark.short
 

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from coord.lazy import lazy_pattern
+from coord.base.lazy import lazy_pattern
 from tests.support.commands import ROOT, run_python
 
 THREADS = """

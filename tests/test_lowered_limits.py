@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.backups.followed_backup import backups_in
+from coord.server.backups.followed_backup import backups_in
 from tests.backups.followed import Followed
 from tests.operations.quotas import LIMITS, limited
 from tests.operations.shell import answers

@@ -7,7 +7,7 @@ import tomllib
 import pytest
 
 from coord.__main__ import SERVER_EXTRA
-from coord.host.installer import install_command
+from coord.base.host.installer import install_command
 from tests.support.commands import ROOT, run
 from tests.zookeeper.files import SNAPPY
 

@@ -1,9 +1,9 @@
-"""`coord.parallel` runs an async function on many items, with bounded concurrency."""
+"""`coord.base.parallel` runs an async function on many items, with bounded concurrency."""
 
 import pytest
 import trio
 
-from coord.parallel import AT_ONCE, for_each, results_of
+from coord.base.parallel import AT_ONCE, for_each, results_of
 
 pytestmark = pytest.mark.short
 

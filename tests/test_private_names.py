@@ -10,7 +10,7 @@ No public API gives the same information. coord reads no private name of pytest 
   Use: the client's own Trio thread handles replies, and calls from other threads and from asyncio,
   without waking a Trio task for each.
   Without it: Trio tasks do that work, at more cost (`tests/client/base/runtime/test_poller.py`).
-* Trio: the class `SystemClock`, in coord/host/clock.py
+* Trio: the class `SystemClock`, in coord/base/host/clock.py
   Use: `connect` changes the class of the run's default clock, even in the user's own run, so that
   freezegun cannot stop it.
   Without it: under freezegun, the client's pings and timers stop.
@@ -39,7 +39,7 @@ No public API gives the same information. coord reads no private name of pytest 
 * `_config` of a `multiprocessing.Process`, in client/testing/interception.py
   Use: tells a worker that it has started inside `servers.intercept()`.
   Without it: such a worker reaches real servers (`tests/ensemble/library/test_process_pools.py`).
-* `_strptime`, in coord/driver/lifecycle.py
+* `_strptime`, in coord/server/driver/lifecycle.py
   Use: a replica imports this module early, before an upgrade can replace its file.
   Without it: Python imports what it needs later.
 * `Popen._handle`, on Windows, in coord/cli/child/windows_jobs.py
@@ -64,7 +64,7 @@ from coord.client._base.diagnosis import self_deadlock, standstill
 from coord.client._flavours.asyncio_cancelling import Cancellation
 from coord.client._process import exit_and_fork, worker_threads
 from coord.client.testing.chance import decided_by
-from coord.driver import lifecycle
+from coord.server.driver import lifecycle
 from tests.support.plugins.stalls import SystemClock
 
 pytestmark = [pytest.mark.short, pytest.mark.sampled]

@@ -17,34 +17,48 @@ import pytest
 import trio
 import trio.testing
 
-from coord import jute, server
-from coord.config import structure
-from coord.config.config import FileFacts
-from coord.consensus.configuration import Configuration
-from coord.driver.admin.console_site import AdminSite
-from coord.driver.admin.http_server import only_metrics
-from coord.driver.disk.checkpointer import SLICE_S
-from coord.driver.service_manager import ServiceManager
-from coord.replica.clients.origin import OvertakenError
-from coord.replica.peers.divergence import StateDiffersError
-from coord.replica.peers.exits import (
+from coord.base import jute
+from coord.base.wire.address import Address
+from coord.base.wire.records import Id
+from coord.core.consensus.configuration import Configuration
+from coord.core.replica.clients.origin import OvertakenError
+from coord.core.replica.peers.divergence import StateDiffersError
+from coord.core.replica.peers.exits import (
     ForeignEnsembleError,
     OutdatedFolderError,
     ReplacedEnsembleError,
     Witness,
 )
-from coord.replica.peers.links import RemovedError
-from coord.server import RELOADS_MAX, STARTS_SKIPPED, NoRoomError, Server, StartError, StopError
-from coord.state.genesis import WRITE_AHEAD_LEVEL, NewerReleaseError, Settings
-from coord.status import admin_pages
-from coord.status.admin_pages import AdminRequest
-from coord.status.four_letter_words import refusal
-from coord.storage.errors import DamagedEntry, DamagedLog, DamagedTree, DataFolderError, DiskFull
-from coord.storage.folder import remember_lost_disks
-from coord.storage.quarantine import LIFT, Cause, impose, records_in
-from coord.storage.storage import Storage
-from coord.wire.address import Address
-from coord.wire.records import Id
+from coord.core.replica.peers.links import RemovedError
+from coord.core.state.genesis import WRITE_AHEAD_LEVEL, NewerReleaseError, Settings
+from coord.core.status import admin_pages
+from coord.core.status.admin_pages import AdminRequest
+from coord.core.status.four_letter_words import refusal
+from coord.server import main as server
+from coord.server.config import structure
+from coord.server.config.config import FileFacts
+from coord.server.driver.admin.console_site import AdminSite
+from coord.server.driver.admin.http_server import only_metrics
+from coord.server.driver.disk.checkpointer import SLICE_S
+from coord.server.driver.service_manager import ServiceManager
+from coord.server.main import (
+    RELOADS_MAX,
+    STARTS_SKIPPED,
+    NoRoomError,
+    Server,
+    StartError,
+    StopError,
+)
+from coord.server.storage.errors import (
+    DamagedEntry,
+    DamagedLog,
+    DamagedTree,
+    DataFolderError,
+    DiskFull,
+)
+from coord.server.storage.folder import remember_lost_disks
+from coord.server.storage.quarantine import LIFT, Cause, impose, records_in
+from coord.server.storage.storage import Storage
 from tests.backups.restores import config, survivor
 from tests.storage.survivors import StoredReplica
 from tests.support.processes import reserve_ports
@@ -314,7 +328,7 @@ async def test_a_port_that_is_taken_is_named_by_its_key(starts, tmp_path, key):
 @pytest.mark.parametrize("key", ["admin_address", "metrics_address"])
 async def test_an_address_whose_library_is_missing_says_so(starts, tmp_path, monkeypatch, key):
     for name in ("http_server", "console_site"):
-        monkeypatch.setitem(sys.modules, f"coord.driver.admin.{name}", None)
+        monkeypatch.setitem(sys.modules, f"coord.server.driver.admin.{name}", None)
     with pytest.raises(StartError, match=f"^{key} needs a package that is not installed"):
         await starts.run(loopback(tmp_path, **{key: f"127.0.0.1:{reserve_ports(1)[0]}"}))
 
@@ -347,7 +361,7 @@ async def test_a_signal_ends_the_wait_for_an_address_after_the_doubts_are_logged
         starts.signal.send_nowait(signal.SIGTERM)
         await trio.sleep_forever()
 
-    monkeypatch.setattr("coord.driver.lifecycle.await_places", await_places)
+    monkeypatch.setattr("coord.server.driver.lifecycle.await_places", await_places)
     file = loopback(tmp_path, super_digest="super:secret")
     await starts.run(file)
     assert (starts.suspects_log, caplog.messages) == ([], file.doubts)
@@ -455,9 +469,9 @@ async def test_the_console_asks_the_others_where_sessions_are_connected(built, m
         neighbours.answers.unlisted = [9]
 
     monkeypatch.setattr(
-        "coord.driver.admin.peer_queries.Neighbours.ask_for_clients", ask_for_clients
+        "coord.server.driver.admin.peer_queries.Neighbours.ask_for_clients", ask_for_clients
     )
-    monkeypatch.setattr("coord.driver.admin.console_site.listen", lambda *_: [])
+    monkeypatch.setattr("coord.server.driver.admin.console_site.listen", lambda *_: [])
     file = attrs.evolve(built.config, admin_address=Address("127.0.0.1", 1))
     listeners = SimpleNamespace(client_context=None)
     site = AdminSite(file, built._monitoring, built._poller, listeners, built)

@@ -13,7 +13,7 @@ from coord.cli.serve.log_output import JsonLine, TextLine
 from coord.cli.znode_format import stat_text
 from coord.client import Stat, Znode
 from coord.client._locks.queue import kazoo_lease
-from coord.config import credentials
+from coord.server.config import credentials
 from tests.backups.followed_folders import FollowedFolder
 from tests.support.certificates import Authority
 from tests.support.pem_files import files

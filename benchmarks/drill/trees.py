@@ -14,8 +14,8 @@ from benchmarks.drill.plan import LOCKS, REPLICAS
 from benchmarks.drill.programs.writers import publish
 from benchmarks.drill.servers import Servers
 from benchmarks.drill.verdict import Tree, Znode, idle_since
+from coord.base.parallel import for_each
 from coord.client import Client, ClientConfig, connect
-from coord.parallel import for_each
 from tests.support.processes import PATIENCE_S, wait_for
 from tests.support.servers import CoordEnsemble
 

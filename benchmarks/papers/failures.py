@@ -10,8 +10,8 @@ import attrs
 
 from benchmarks.papers.findings import Finding, PaperComparison
 from benchmarks.papers.links import reply_wait, simple
-from coord.consensus.membership import Disk
-from coord.consensus.role import RoleName
+from coord.core.consensus.membership import Disk
+from coord.core.consensus.role import RoleName
 from tests.support.timed_ensemble import Conditions, VirtualEnsemble
 
 VOTERS = 7

@@ -7,8 +7,8 @@ from mmap import PROT_READ, mmap
 
 from benchmarks.bulk_znodes import write_znodes
 from benchmarks.restart import looked_at, restart, tree_file
-from coord.storage.lmdb_pages import meta_pages
-from coord.storage.tree import CHECKED_BYTES_MAX
+from coord.server.storage.lmdb_pages import meta_pages
+from coord.server.storage.tree import CHECKED_BYTES_MAX
 from tests.support.processes import wait_for
 from tests.support.servers import CoordEnsemble
 

@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from benchmarks.__main__ import all_benchmarks
-from coord.storage.tree import CHECKED_BYTES_MAX
+from coord.server.storage.tree import CHECKED_BYTES_MAX
 from tests.ensemble.support.c_compiler import needs_compiler
 from tests.support.commands import run, run_python
 

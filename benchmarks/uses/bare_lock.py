@@ -10,12 +10,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from benchmarks.uses.libraries import PeerLibrary
-from coord import client, jute
-from coord.wire.connection import ClientConnection, ClientEvent, Notification, Reply
-from coord.wire.multi import MultiOperation, MultiReply, MultiRequest
-from coord.wire.numbers import CreateFlag, OpCode, Xid
-from coord.wire.records import ConnectRequest
-from coord.wire.requests import (
+from coord import client
+from coord.base import jute
+from coord.base.wire.connection import ClientConnection, ClientEvent, Notification, Reply
+from coord.base.wire.multi import MultiOperation, MultiReply, MultiRequest
+from coord.base.wire.numbers import CreateFlag, OpCode, Xid
+from coord.base.wire.records import ConnectRequest
+from coord.base.wire.requests import (
     AuthRequest,
     CreateReply,
     CreateRequest,

@@ -27,20 +27,20 @@ import attrs
 import trio
 from attrs.converters import optional
 
+from coord.base.frozen import frozen
+from coord.base.host.forks import delaying_forks
+from coord.base.host.pem import Renewed, client_context, pem_faults
+from coord.base.lazy import difflib, lazy_pattern
+from coord.base.text.duration import seconds_of
+from coord.base.text.env_file import ENV_FILE, advice, env_file_in
+from coord.base.text.location import located
+from coord.base.text.textfile import read_toml
+from coord.base.wire.address import Address, certified_name
+from coord.base.wire.records import Acl
 from coord.client._base.errors import PicklableError
 from coord.client._base.inputs.acls import OPEN_ACL, default_acl_of
 from coord.client._base.runtime.tls_stream import TlsStream
 from coord.client._base.session import Prove
-from coord.frozen import frozen
-from coord.host.forks import delaying_forks
-from coord.host.pem import Renewed, client_context, pem_faults
-from coord.lazy import difflib, lazy_pattern
-from coord.text.duration import seconds_of
-from coord.text.env_file import ENV_FILE, advice, env_file_in
-from coord.text.location import located
-from coord.text.textfile import read_toml
-from coord.wire.address import Address, certified_name
-from coord.wire.records import Acl
 
 Record = TypeVar("Record", bound=attrs.AttrsInstance)
 Choice = TypeVar("Choice", bound=str)
@@ -390,7 +390,7 @@ _OF_A_SERVICE: Final = lazy_pattern(
 """The variables of a Kubernetes or Docker service. `_ours` tells *_PORT and *_NAME by value."""
 
 if env_file_in(os.environ):  # a later import may follow an upgrade, a fork or a change of user
-    import_module("coord.text.env_file_reader")
+    import_module("coord.base.text.env_file_reader")
 
 
 def _settings_in(
@@ -430,7 +430,7 @@ def unread_variables(config: "ClientConfig", environ: Mapping[str, str]) -> list
 
 def _may_lack_tls_of_file(config: "ClientConfig", environ: Mapping[str, str]) -> bool:
     """A client that names its servers must not read COORD_ENV_FILE, so this may have to guess."""
-    from coord.text.env_file_reader import is_read
+    from coord.base.text.env_file_reader import is_read
 
     with suppress(ClientConfigError):
         if is_read(env_file_in(environ)):
@@ -445,7 +445,7 @@ def variables_of(environ: Mapping[str, str]) -> Mapping[str, str]:
     """
     if not env_file_in(environ):
         return environ
-    from coord.text.env_file_reader import with_env_file
+    from coord.base.text.env_file_reader import with_env_file
 
     try:
         return with_env_file(environ, _meaning)

@@ -49,11 +49,8 @@ from typing import Any, Final
 
 import trio
 
-from coord.client._base.diagnosis.error_context import ErrorContext, name_in
-from coord.client._base.session import Session
-from coord.client._base.znodes import parent_of
-from coord.text.env_file import advice
-from coord.wire.errors import (
+from coord.base.text.env_file import advice
+from coord.base.wire.errors import (
     AuthFailed,
     BadArguments,
     ConnectionLoss,
@@ -66,7 +63,10 @@ from coord.wire.errors import (
     ZooKeeperError,
     error_for,
 )
-from coord.wire.requests import CreateRequest, CreateTtlRequest
+from coord.base.wire.requests import CreateRequest, CreateTtlRequest
+from coord.client._base.diagnosis.error_context import ErrorContext, name_in
+from coord.client._base.session import Session
+from coord.client._base.znodes import parent_of
 
 
 class ReplyLost(ConnectionLoss):

@@ -11,8 +11,8 @@ from typing import TypeVarTuple
 import attrs
 import trio
 
-from coord.frozen import frozen
-from coord.wire.numbers import EventType, OpCode
+from coord.base.frozen import frozen
+from coord.base.wire.numbers import EventType, OpCode
 
 Arguments = TypeVarTuple("Arguments")
 

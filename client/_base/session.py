@@ -8,11 +8,11 @@ from typing import Literal, Protocol
 import attrs
 import trio
 
+from coord.base.frozen import define, frozen
+from coord.base.host.clock import boottime as boottime
 from coord.client._base.diagnosis.completion import Curated
 from coord.client._base.diagnosis.standstill import Lookout
 from coord.client._base.runtime.proofs import Proofs
-from coord.frozen import define, frozen
-from coord.host.clock import boottime as boottime
 
 Prove = Literal["ping", "sync"]
 """Which replies prove that the session lives. "sync" is safe with every server.

@@ -9,9 +9,9 @@ from itertools import filterfalse
 from operator import attrgetter, methodcaller
 from typing import NamedTuple, Self
 
-from coord.jute import DecodeError
-from coord.lazy import lazy_pattern
-from coord.wire import records
+from coord.base.jute import DecodeError
+from coord.base.lazy import lazy_pattern
+from coord.base.wire import records
 
 _STAT = struct.Struct(">qqqqiiiqiiq")
 _STAT_BYTES = _STAT.size

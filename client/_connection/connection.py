@@ -16,7 +16,25 @@ from typing import Any, Final
 
 import trio
 
-from coord import jute
+from coord.base import jute
+from coord.base.frozen import frozen
+from coord.base.jute import DecodeError
+from coord.base.wire.connection import SHARED_RECORDS, Notification, Reply
+from coord.base.wire.crash import OFFER
+from coord.base.wire.digest_md5 import answer
+from coord.base.wire.errors import (
+    AuthFailed,
+)
+from coord.base.wire.frames import FrameError
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.records import ConnectRequest, ConnectResponse
+from coord.base.wire.requests import (
+    AuthRequest,
+    GetEphemeralsReply,
+    GetEphemeralsRequest,
+    SaslReply,
+    SaslRequest,
+)
 from coord.client._base.client_config import ClientConfig
 from coord.client._base.errors import refused_identity
 from coord.client._base.runtime.poller import POLLER
@@ -41,24 +59,6 @@ from coord.client._connection.pipeline import (
     new_sync,
 )
 from coord.client._connection.release_on_crash import Lifeline
-from coord.frozen import frozen
-from coord.jute import DecodeError
-from coord.wire.connection import SHARED_RECORDS, Notification, Reply
-from coord.wire.crash import OFFER
-from coord.wire.digest_md5 import answer
-from coord.wire.errors import (
-    AuthFailed,
-)
-from coord.wire.frames import FrameError
-from coord.wire.numbers import OpCode
-from coord.wire.records import ConnectRequest, ConnectResponse
-from coord.wire.requests import (
-    AuthRequest,
-    GetEphemeralsReply,
-    GetEphemeralsRequest,
-    SaslReply,
-    SaslRequest,
-)
 
 
 @frozen

@@ -11,6 +11,9 @@ from typing import Final
 import attrs
 import trio
 
+from coord.base.frozen import frozen
+from coord.base.lazy import lazy_pattern
+from coord.base.text.env_file import env_file_in
 from coord.client._base.client_config import (
     ClientConfig,
     Hosts,
@@ -21,9 +24,6 @@ from coord.client._base.client_config import (
 from coord.client._base.errors import Away
 from coord.client._base.runtime.spawning import spawn
 from coord.client._connection.unread_hosts import UnreadHosts, config_of_env_file
-from coord.frozen import frozen
-from coord.lazy import lazy_pattern
-from coord.text.env_file import env_file_in
 
 DEV_ADDRESSES: Final = tuple(("127.0.0.1", port) for port in (2181, 2182, 2183))
 ANSWER_SECONDS: Final = 5.0

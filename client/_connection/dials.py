@@ -14,9 +14,9 @@ from contextlib import suppress
 
 import trio
 
+from coord.base.frozen import define
 from coord.client._base.runtime.spawning import spawn
 from coord.client._connection.distances import HostPort
-from coord.frozen import define
 
 DIAL_SECONDS = 2.0
 """The least time for TCP's and TLS's handshakes: enough for another continent and a lost packet.

@@ -19,9 +19,9 @@ from typing import NamedTuple
 
 import trio
 
+from coord.base.host import tcp
+from coord.base.wire.address import Address
 from coord.client._base.runtime.spawning import spawn
-from coord.host import tcp
-from coord.wire.address import Address
 
 EQUAL_SECONDS = 0.005
 RACE_SECONDS = 0.25

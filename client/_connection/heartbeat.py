@@ -28,11 +28,11 @@ from collections.abc import Callable, Sequence
 from enum import Enum, auto
 from typing import Final, NamedTuple, Protocol
 
+from coord.base.wire.connection import Reply
+from coord.base.wire.errors import ThrottledOp
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.pings import NO_PROOF, PROOF
 from coord.client._base.runtime.proofs import Proofs
-from coord.wire.connection import Reply
-from coord.wire.errors import ThrottledOp
-from coord.wire.numbers import OpCode
-from coord.wire.pings import NO_PROOF, PROOF
 
 UNANSWERED_SECONDS: Final = 2.5
 LAST_CHANCE_SECONDS: Final = 0.1
@@ -72,7 +72,7 @@ class Moment(NamedTuple):
     """When the server was last heard, by Trio's clock."""
     is_amid_reply: bool
     ping_answer: bytes | None
-    """The server's last answer to the question of `coord.wire.pings`; None before the first."""
+    """The last answer to the question of `coord.base.wire.pings`; None before the first."""
     holders: Demand
     has_syncing_waiter: bool
     """Whether the client awaits a lock with prove="sync"."""

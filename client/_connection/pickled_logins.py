@@ -12,10 +12,10 @@ from contextlib import suppress
 
 import attrs
 
+from coord.base.frozen import frozen
 from coord.client._base.client_config import ClientConfig, ClientConfigError, Hosts
 from coord.client._connection.dev_addresses import GuessedHosts, config_of
 from coord.client._connection.unread_hosts import UnreadHosts
-from coord.frozen import frozen
 
 
 @frozen

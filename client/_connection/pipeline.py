@@ -18,17 +18,10 @@ from typing import Any, Final, NoReturn
 import trio
 from mypy_extensions import mypyc_attr
 
-from coord import jute
-from coord.client._base.errors import ReplyLost, refusal
-from coord.client._base.inputs.arguments import refuse_odd_request
-from coord.client._base.runtime.parking import park
-from coord.client._base.runtime.proofs import Proofs
-from coord.client._base.runtime.tls_records import TlsRecords
-from coord.client._base.runtime.tls_stream import TlsStream
-from coord.client._base.session import Clock, Session
-from coord.jute import EncodeError
-from coord.wire.connection import ClientConnection, ClientEvent, Notification, Reply
-from coord.wire.errors import (
+from coord.base import jute
+from coord.base.jute import EncodeError
+from coord.base.wire.connection import ClientConnection, ClientEvent, Notification, Reply
+from coord.base.wire.errors import (
     DISK_FULL_ZXID,
     BadVersion,
     ConnectionLoss,
@@ -42,15 +35,22 @@ from coord.wire.errors import (
     SessionExpired,
     SessionMoved,
 )
-from coord.wire.numbers import ABILITIES_PATH, CreateFlag, OpCode, Xid
-from coord.wire.opcodes import EXCHANGES
-from coord.wire.pings import PROOF, QUESTION
-from coord.wire.requests import (
+from coord.base.wire.numbers import ABILITIES_PATH, CreateFlag, OpCode, Xid
+from coord.base.wire.opcodes import EXCHANGES
+from coord.base.wire.pings import PROOF, QUESTION
+from coord.base.wire.requests import (
     AuthRequest,
     CreateRequest,
     GetDataRequest,
     SyncRequest,
 )
+from coord.client._base.errors import ReplyLost, refusal
+from coord.client._base.inputs.arguments import refuse_odd_request
+from coord.client._base.runtime.parking import park
+from coord.client._base.runtime.proofs import Proofs
+from coord.client._base.runtime.tls_records import TlsRecords
+from coord.client._base.runtime.tls_stream import TlsStream
+from coord.client._base.session import Clock, Session
 
 Decode = Callable[[bytes], Any]
 """Decodes the body of a reply; raises ValueError if it is malformed."""
@@ -299,8 +299,8 @@ class Pipeline:
         self._pending: deque[Pending] = deque()
         self._pings: deque[Pending] = deque()
         self._ping_answer: bytes | None = None
-        """The server's last answer to a ping's question (`coord.wire.pings`); b"" if it ignores
-        the question."""
+        """The last answer to a ping's question (`coord.base.wire.pings`); b"" from a server
+        that ignores the question."""
         self._auths: deque[Pending] = deque()
         self._outbox: list[bytes] = []
         self._outbox_bytes = 0

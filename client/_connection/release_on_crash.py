@@ -1,8 +1,8 @@
 """The client's side of `release_on_crash`: only the death of the process closes in order.
 
 A replica that has accepted the option ends the session when the connection is closed in order
-(FIN): see `coord.replica.clients.release_on_crash`. A *lifeline* is the client's control over how a
-connection ends.
+(FIN): see `coord.core.replica.clients.release_on_crash`. A *lifeline* is the client's control over
+how a connection ends.
 
 1. The lifeline exists before the client makes its offer. It keeps a second descriptor of the
    socket, which Python never finalizes. So neither the garbage collector, nor the end of the
@@ -24,10 +24,10 @@ from contextlib import suppress
 
 import trio
 
+from coord.base.host.tcp import ends_of
+from coord.base.wire.crash import CrashVerdict
 from coord.client._base.runtime.tls_stream import ENCRYPTED
 from coord.client._base.session import Session
-from coord.host.tcp import ends_of
-from coord.wire.crash import CrashVerdict
 
 _CLOSE_IN_ORDER = struct.pack("ii", 0, 0)
 _RESET_AT_CLOSE = struct.pack("ii", 1, 0)

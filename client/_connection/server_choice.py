@@ -1,9 +1,9 @@
 """Chooses which server the client tries next, and when it tries again.
 
-`coord.host.dns` resolves names at each attempt. SRV records are looked up at the start, and again
-after a failed *pass*, in which every server was tried once. If a server does not answer within 0.25
-s, the next one is tried in parallel, and the first connection wins. The other dials go on until a
-server has given a session: see `dials`.
+`coord.base.host.dns` resolves names at each attempt. SRV records are looked up at the start, and
+again after a failed *pass*, in which every server was tried once. If a server does not answer
+within 0.25 s, the next one is tried in parallel, and the first connection wins. The other dials go
+on until a server has given a session: see `dials`.
 """
 
 import contextlib
@@ -18,17 +18,17 @@ from typing import TYPE_CHECKING, Literal
 
 import trio
 
+from coord.base.host import dns
+from coord.base.host.forks import delaying_forks
+from coord.base.host.installer import install_command
+from coord.base.host.pem import reason_of
+from coord.base.text.env_file import advice
+from coord.base.wire.address import Address
 from coord.client._base.client_config import ClientConfigError, OpenStream, is_service
 from coord.client._base.runtime.spawning import spawn
 from coord.client._connection.dials import STAGGER_SECONDS, Dials, connect_repeatedly
 from coord.client._connection.distances import Route, timed_connect
 from coord.client._connection.pipeline import LoginRefused
-from coord.host import dns
-from coord.host.forks import delaying_forks
-from coord.host.installer import install_command
-from coord.host.pem import reason_of
-from coord.text.env_file import advice
-from coord.wire.address import Address
 
 if TYPE_CHECKING:
     from coord.client._connection.srv_records import SrvRecords

@@ -15,8 +15,8 @@ import dns.resolver
 import trio
 from dns.rdtypes.IN.SRV import SRV
 
+from coord.base.host.dns import FIRST_S, FRESH_S
 from coord.client._base.runtime.spawning import spawn
-from coord.host.dns import FIRST_S, FRESH_S
 
 STAGGER_SECONDS = 0.5
 """How long one name server has before the next one is asked as well."""

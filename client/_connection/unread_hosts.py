@@ -9,9 +9,9 @@ from typing import Final
 
 import attrs
 
+from coord.base.frozen import frozen
+from coord.base.text.env_file import ENV_FILE
 from coord.client._base.client_config import ClientConfig, ClientConfigError, Hosts, Overrides
-from coord.frozen import frozen
-from coord.text.env_file import ENV_FILE
 
 _NOWHERE: Final = (("coord-env-file.invalid", 2181),)
 

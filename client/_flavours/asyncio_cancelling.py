@@ -23,7 +23,7 @@ from typing import Any, Final
 
 import attrs
 
-from coord.frozen import define
+from coord.base.frozen import define
 
 DROPPED_SECONDS: Final = 1.1
 CLEANUP_SECONDS: Final = 3.0

@@ -15,9 +15,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from coord.base.host.clock import monotonic
 from coord.client._base.znodes import Tree
 from coord.client._watches.cache import Cache
-from coord.host.clock import monotonic
 
 KEPT_SECONDS = 0.5
 PROMISED_SECONDS = 10.0

@@ -29,12 +29,12 @@ from typing import Any, ClassVar, Final, NamedTuple, NoReturn
 
 import trio
 
+from coord.base.host.clock import boottime
 from coord.client._base.client_config import ClientConfig
 from coord.client._locks.locks import Held
 from coord.client._session import introduction
 from coord.client._znodes.transactions import Guard
 from coord.client.client import Client, connect
-from coord.host.clock import boottime
 
 TICK_SECONDS: Final = 0.05
 LAST_RELEASE_SECONDS: Final = 1.0

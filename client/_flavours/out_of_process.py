@@ -38,6 +38,8 @@ import outcome
 import trio
 
 import coord
+from coord.base.host import unix
+from coord.base.host.clock import boottime
 from coord.client._base.client_config import ClientConfig, Hosts, Overrides, refuse_odd_path
 from coord.client._base.diagnosis.self_deadlock import ASKER, Asker
 from coord.client._base.errors import BLOCK_ENDED, ClientClosed, LockLost, NothingToGuard
@@ -56,8 +58,6 @@ from coord.client._process.interception import current_interception
 from coord.client._requests.waiting import seconds_to_wait
 from coord.client._znodes.transactions import Guard
 from coord.client.client import connect
-from coord.host import unix
-from coord.host.clock import boottime
 
 SILENT_TICKS_MAX: Final = round(30 / TICK_SECONDS)
 KILL_SECONDS: Final = 0.005

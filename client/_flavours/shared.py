@@ -20,6 +20,7 @@ from typing import Any, Self, Unpack, get_origin, get_type_hints
 import trio
 from outcome import Value
 
+from coord.base.host.clock import boottime
 from coord.client import AuthFailed, Away, Client, ClientConfig
 from coord.client._base.client_config import Overrides
 from coord.client._base.diagnosis.usage_errors import refuse_block
@@ -39,7 +40,6 @@ from coord.client._process.exit_and_fork import FORGETTERS, notice_fork
 from coord.client._process.interception import ENDERS, Interception, current_interception
 from coord.client._requests.waiting import waiting_for
 from coord.client.client import running
-from coord.host.clock import boottime
 
 _log = logging.getLogger("coord.client.instruments")
 

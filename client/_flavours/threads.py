@@ -13,6 +13,7 @@ from weakref import ref
 
 from outcome import Error
 
+from coord.base.host.clock import monotonic
 from coord.client._base.diagnosis.scopes import Enterable, opener_of
 from coord.client._base.inputs.callbacks import FOR_THREADS, call_plain, plain_for_threads
 from coord.client._flavours import thread_calls
@@ -23,7 +24,6 @@ from coord.client._flavours.shard_work import Launch, launching
 from coord.client._flavours.thread_calls import DEADLINES, ThreadBlock, ThreadBody, call
 from coord.client._locks.queue.holding import BaseHold
 from coord.client._recipes.shards import ThreadedWork
-from coord.host.clock import monotonic
 
 
 @contextmanager

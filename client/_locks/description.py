@@ -6,21 +6,21 @@ from functools import partial
 
 import attrs
 
+from coord.base.frozen import frozen
+from coord.base.host.clock import time_of_day
+from coord.base.wire.errors import NoAuth, NoNode, NotReadOnly, QuotaExceeded
+from coord.base.wire.locks.fetched import Fetched, LockZnode
+from coord.base.wire.locks.holders import has_left, holds_when_first, is_reserved
+from coord.base.wire.locks.names import Contender, Kind
+from coord.base.wire.locks.states import LockState, lock_states
+from coord.base.wire.locks.strays import SHIELD
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.requests import GetDataRequest
+from coord.base.wire.reservations import GetReservationRequest
 from coord.client._base.znodes import Znode, child_of, parent_of, read_znode
 from coord.client._connection.pipeline import Pending
 from coord.client._locks.queue.lock_queue import LockQueue
 from coord.client._requests.calls import until_answered
-from coord.frozen import frozen
-from coord.host.clock import time_of_day
-from coord.wire.errors import NoAuth, NoNode, NotReadOnly, QuotaExceeded
-from coord.wire.locks.fetched import Fetched, LockZnode
-from coord.wire.locks.holders import has_left, holds_when_first, is_reserved
-from coord.wire.locks.names import Contender, Kind
-from coord.wire.locks.states import LockState, lock_states
-from coord.wire.locks.strays import SHIELD
-from coord.wire.numbers import OpCode
-from coord.wire.requests import GetDataRequest
-from coord.wire.reservations import GetReservationRequest
 
 
 @frozen

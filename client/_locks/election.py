@@ -21,6 +21,13 @@ import attrs
 import trio
 from attrs.validators import ge, gt
 
+from coord.base.frozen import define, frozen
+from coord.base.wire.connection import Reply
+from coord.base.wire.errors import NoNode, SessionExpired
+from coord.base.wire.locks.names import Contender
+from coord.base.wire.multi import MultiOperation
+from coord.base.wire.numbers import OpCode, WatcherType
+from coord.base.wire.requests import SetDataRequest
 from coord.client._base.errors import (
     DELETED,
     Away,
@@ -41,13 +48,6 @@ from coord.client._process.interception import notice_call
 from coord.client._requests.calls import until_answered
 from coord.client._watches.watches import ZnodeWatch
 from coord.client._znodes import multi
-from coord.frozen import define, frozen
-from coord.wire.connection import Reply
-from coord.wire.errors import NoNode, SessionExpired
-from coord.wire.locks.names import Contender
-from coord.wire.multi import MultiOperation
-from coord.wire.numbers import OpCode, WatcherType
-from coord.wire.requests import SetDataRequest
 
 
 def _pause(duration: float | timedelta) -> float:

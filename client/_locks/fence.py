@@ -4,12 +4,12 @@ A holder sends `held.token` with each request, and tokens grow from holder to ho
 the highest one seen comes from a client that has lost its lock and has not noticed yet.
 """
 
+from coord.base.wire.errors import BadVersion, NodeExists, NoNode
 from coord.client._base.errors import OutcomeUnknown, StaleToken
 from coord.client._base.inputs.arguments import refuse_fraction
 from coord.client._session.expected_errors import Trying
 from coord.client._znodes.operations import Operations
 from coord.client._znodes.transactions import Transaction
-from coord.wire.errors import BadVersion, NodeExists, NoNode
 
 
 class Fence:

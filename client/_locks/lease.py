@@ -39,6 +39,20 @@ from functools import partial
 import attrs
 import trio
 
+from coord.base.frozen import define, record
+from coord.base.lazy import lazy_pattern
+from coord.base.wire.errors import (
+    BadVersion,
+    NoAuth,
+    NodeExists,
+    NoNode,
+    QuotaExceeded,
+    ZooKeeperError,
+)
+from coord.base.wire.locks.leases import alive_beside
+from coord.base.wire.locks.names import TERM
+from coord.base.wire.multi import MultiOperation
+from coord.base.wire.numbers import CreateFlag, WatcherType
 from coord.client._base.diagnosis.scopes import scope
 from coord.client._base.errors import LockLost, MultiFailed, ReplyLost, Taken
 from coord.client._base.session import Session
@@ -56,13 +70,6 @@ from coord.client._requests.steps import TaskStep
 from coord.client._requests.waiting import Deadlines, WaitOver, as_taken
 from coord.client._requests.watch_set import WatchSet
 from coord.client._znodes import multi
-from coord.frozen import define, record
-from coord.lazy import lazy_pattern
-from coord.wire.errors import BadVersion, NoAuth, NodeExists, NoNode, QuotaExceeded, ZooKeeperError
-from coord.wire.locks.leases import alive_beside
-from coord.wire.locks.names import TERM
-from coord.wire.multi import MultiOperation
-from coord.wire.numbers import CreateFlag, WatcherType
 
 _TERM_NAME = lazy_pattern(rb"term-\w+")
 

@@ -15,6 +15,8 @@ from typing import TypeVar
 import attrs
 import trio
 
+from coord.base.frozen import define
+from coord.base.wire.errors import SessionExpired, ZooKeeperError
 from coord.client._base.diagnosis.scopes import Scope, scope
 from coord.client._base.errors import DELETED, ClientClosed, Taken
 from coord.client._base.instruments import Instrument
@@ -39,8 +41,6 @@ from coord.client._requests.waiting import (
 )
 from coord.client._znodes.operations import Operations
 from coord.client._znodes.transactions import Transaction
-from coord.frozen import define
-from coord.wire.errors import SessionExpired, ZooKeeperError
 
 
 @define(eq=False)

@@ -16,6 +16,11 @@ from typing import Final
 import attrs
 import trio
 
+from coord.base.frozen import define, frozen, record
+from coord.base.wire.errors import NoAuth, NoNode
+from coord.base.wire.numbers import OpCode, WatcherType
+from coord.base.wire.requests import CheckRequest
+from coord.base.wire.reservations import Act, Stage
 from coord.client._base.diagnosis.scopes import scope
 from coord.client._base.errors import LockLost, Taken
 from coord.client._base.session import Session
@@ -39,11 +44,6 @@ from coord.client._requests.waiting import Deadlines, StillTaken, WaitOver
 from coord.client._session.watch_registry import Waiter
 from coord.client._znodes.operations import Operations
 from coord.client._znodes.transactions import Guard, Standing, Transaction
-from coord.frozen import define, frozen, record
-from coord.wire.errors import NoAuth, NoNode
-from coord.wire.numbers import OpCode, WatcherType
-from coord.wire.requests import CheckRequest
-from coord.wire.reservations import Act, Stage
 
 TAKEOVER_SECONDS: Final = 30.0
 RETRY_SECONDS: Final = 1.0

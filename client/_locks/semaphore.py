@@ -27,6 +27,17 @@ from typing import NamedTuple
 
 import trio
 
+from coord.base.frozen import record
+from coord.base.wire.errors import BadVersion, NoNode, QuotaExceeded, SessionExpired
+from coord.base.wire.locks.names import BARE_KAZOO
+from coord.base.wire.numbers import CreateFlag, OpCode, WatcherType
+from coord.base.wire.requests import (
+    CreateRequest,
+    ExistsRequest,
+    GetChildren2Request,
+    GetDataRequest,
+    SyncRequest,
+)
 from coord.client._base.errors import MultiFailed, ReplyLost, Taken
 from coord.client._base.session import Session
 from coord.client._base.znodes import Stat, Znode, read_stat, read_znode, stat_ending
@@ -42,17 +53,6 @@ from coord.client._locks.queue.queue_view import persistent_among
 from coord.client._requests.waiting import Deadlines, WaitOver
 from coord.client._requests.watch_set import WatchSet
 from coord.client._znodes import multi
-from coord.frozen import record
-from coord.wire.errors import BadVersion, NoNode, QuotaExceeded, SessionExpired
-from coord.wire.locks.names import BARE_KAZOO
-from coord.wire.numbers import CreateFlag, OpCode, WatcherType
-from coord.wire.requests import (
-    CreateRequest,
-    ExistsRequest,
-    GetChildren2Request,
-    GetDataRequest,
-    SyncRequest,
-)
 
 DOOR_SECONDS = 1.0
 """How long a client that does not want to wait gives others to pass the door."""

@@ -46,6 +46,11 @@ from functools import partial
 import attrs
 import trio
 
+from coord.base.frozen import define, frozen, record
+from coord.base.wire.errors import BadVersion, NodeExists, NoNode, SessionExpired
+from coord.base.wire.locks.names import BARE_KAZOO
+from coord.base.wire.numbers import CreateFlag, WatcherType
+from coord.base.wire.requests import CreateRequest
 from coord.client._base.diagnosis.scopes import scope
 from coord.client._base.errors import ReplyLost
 from coord.client._base.session import Session
@@ -60,11 +65,6 @@ from coord.client._requests.calls import Calls, once_permitted, until_answered
 from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_for
 from coord.client._requests.watch_set import WatchSet
 from coord.client._znodes import multi
-from coord.frozen import define, frozen, record
-from coord.wire.errors import BadVersion, NodeExists, NoNode, SessionExpired
-from coord.wire.locks.names import BARE_KAZOO
-from coord.wire.numbers import CreateFlag, WatcherType
-from coord.wire.requests import CreateRequest
 
 
 @frozen

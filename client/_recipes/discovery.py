@@ -28,6 +28,8 @@ from typing import Literal, NamedTuple
 import attrs
 import trio
 
+from coord.base.frozen import define, frozen
+from coord.base.lazy import json
 from coord.client._base.diagnosis.scopes import scope
 from coord.client._base.errors import ClientClosed
 from coord.client._base.inputs.callbacks import call_plain
@@ -35,8 +37,6 @@ from coord.client._base.znodes import Tree, Znode
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_for
 from coord.client._watches.cache import Cache, open_cache
-from coord.frozen import define, frozen
-from coord.lazy import json
 
 StrategyName = Literal["round_robin", "random", "least_used", "sticky"]
 """How an instance is picked: in turn, at random, the least busy, or always the same for a key.

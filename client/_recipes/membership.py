@@ -32,6 +32,9 @@ from typing import Any
 import attrs
 import trio
 
+from coord.base.frozen import define
+from coord.base.wire.errors import BadVersion, NodeExists, NoNode, SessionExpired
+from coord.base.wire.numbers import CreateFlag, WatcherType
 from coord.client._base.diagnosis.scopes import resting_on, scope
 from coord.client._base.errors import (
     BLOCK_ENDED,
@@ -58,9 +61,6 @@ from coord.client._requests.waiting import (
 )
 from coord.client._watches.watches import Iteration, TreeWatch
 from coord.client._znodes.transactions import Guard
-from coord.frozen import define
-from coord.wire.errors import BadVersion, NodeExists, NoNode, SessionExpired
-from coord.wire.numbers import CreateFlag, WatcherType
 
 SESSIONS_MAX = 16
 """How many sessions a member remembers. The znodes of older ones have long expired."""

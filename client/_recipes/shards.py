@@ -29,6 +29,10 @@ from typing import Any
 import attrs
 import trio
 
+from coord.base.frozen import define, frozen
+from coord.base.lazy import json
+from coord.base.wire.errors import NodeExists, NoNode, SessionExpired
+from coord.base.wire.numbers import CreateFlag
 from coord.client._base.errors import BLOCK_ENDED, ClientClosed, LockLost, ReplyLost
 from coord.client._base.inputs.arguments import refuse_fraction, refuse_no_function
 from coord.client._base.runtime.spawning import spawn, spawn_unprotected, without
@@ -47,10 +51,6 @@ from coord.client._recipes.membership import Member
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import seconds_to_wait
 from coord.client._watches.watches import ChildrenWatch
-from coord.frozen import define, frozen
-from coord.lazy import json
-from coord.wire.errors import NodeExists, NoNode, SessionExpired
-from coord.wire.numbers import CreateFlag
 
 SHARDS_MAX = 4096
 THREADED_SHARDS_MAX = 1024

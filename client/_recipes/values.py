@@ -17,6 +17,7 @@ OutcomeUnknown.
 from collections.abc import Callable
 from inspect import isawaitable
 
+from coord.base.wire.errors import BadVersion, NoNode
 from coord.client._base.errors import MultiFailed
 from coord.client._base.inputs.arguments import refuse_fraction, refuse_odd_data
 from coord.client._locks.queue.local_waiters import LocalQueues
@@ -25,7 +26,6 @@ from coord.client._requests.calls import Calls
 from coord.client._znodes import exactly_once
 from coord.client._znodes.backoff import Backoff
 from coord.client._znodes.transactions import Guard, demanded
-from coord.wire.errors import BadVersion, NoNode
 
 
 class Value:

@@ -43,6 +43,19 @@ from typing import Any
 import attrs
 import trio
 
+from coord.base.frozen import define, frozen, record
+from coord.base.parallel import results_of
+from coord.base.wire.errors import (
+    BadVersion,
+    NodeExists,
+    NoNode,
+    NotEmpty,
+    SessionExpired,
+    ZooKeeperError,
+)
+from coord.base.wire.multi import MultiOperation
+from coord.base.wire.numbers import CreateFlag, OpCode, WatcherType
+from coord.base.wire.requests import CheckRequest, DeleteRequest
 from coord.client._base.diagnosis.scopes import scope
 from coord.client._base.errors import DELETED, ClientClosed, LockLost, MultiFailed, ReplyLost
 from coord.client._base.session import Session
@@ -62,19 +75,6 @@ from coord.client._requests.waiting import (
 from coord.client._requests.watch_set import WatchSet
 from coord.client._znodes import exactly_once, multi
 from coord.client._znodes.transactions import Guard, Paths, Standing, Transaction, demanded
-from coord.frozen import define, frozen, record
-from coord.parallel import results_of
-from coord.wire.errors import (
-    BadVersion,
-    NodeExists,
-    NoNode,
-    NotEmpty,
-    SessionExpired,
-    ZooKeeperError,
-)
-from coord.wire.multi import MultiOperation
-from coord.wire.numbers import CreateFlag, OpCode, WatcherType
-from coord.wire.requests import CheckRequest, DeleteRequest
 
 _log = logging.getLogger("coord.client.recipes.work_queue")
 

@@ -4,13 +4,13 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Final
 
+from coord.base.parallel import results_of
+from coord.base.wire.errors import BadArguments, NoAuth, NoNode, Unimplemented
+from coord.base.wire.multi import MultiOperation, MultiRequest
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.requests import ErrorReply, GetChildrenRequest
 from coord.client._base.errors import ReplyLost, refusal
 from coord.client._requests.calls import Calls
-from coord.parallel import results_of
-from coord.wire.errors import BadArguments, NoAuth, NoNode, Unimplemented
-from coord.wire.multi import MultiOperation, MultiRequest
-from coord.wire.numbers import OpCode
-from coord.wire.requests import ErrorReply, GetChildrenRequest
 
 PATHS_MAX: Final = 500
 """The most znodes that one multiRead lists."""

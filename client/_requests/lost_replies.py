@@ -19,12 +19,12 @@ from collections import Counter
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 
+from coord.base.frozen import frozen
+from coord.base.wire.errors import BadVersion, NodeExists, SessionExpired, ZooKeeperError
 from coord.client._base.errors import ClientClosed, OutcomeUnknown, ReplyLost
 from coord.client._base.session import Session
 from coord.client._base.znodes import Stat, parent_of
 from coord.client._requests.calls import Calls
-from coord.frozen import frozen
-from coord.wire.errors import BadVersion, NodeExists, SessionExpired, ZooKeeperError
 
 
 class _Undecided(Exception):  # noqa: N818  (it says what happened)

@@ -5,18 +5,18 @@ from contextlib import suppress
 
 import attrs
 
+from coord.base.frozen import define
+from coord.base.parallel import for_each
+from coord.base.wire.errors import NoAuth, NodeExists, NoNode, ZooKeeperError
+from coord.base.wire.numbers import CreateFlag, OpCode
+from coord.base.wire.records import Acl
+from coord.base.wire.requests import CreateRequest, ExistsRequest, SetDataRequest
 from coord.client._base.errors import ReplyLost
 from coord.client._base.znodes import Stat, parent_of, read_stat
 from coord.client._connection.pipeline import Pending
 from coord.client._requests.calls import Calls
 from coord.client._requests.lost_replies import LostWrite
 from coord.client._session.expected_errors import Trying
-from coord.frozen import define
-from coord.parallel import for_each
-from coord.wire.errors import NoAuth, NodeExists, NoNode, ZooKeeperError
-from coord.wire.numbers import CreateFlag, OpCode
-from coord.wire.records import Acl
-from coord.wire.requests import CreateRequest, ExistsRequest, SetDataRequest
 
 
 async def put(  # noqa: PLR0913

@@ -7,10 +7,10 @@ exists.
 
 from typing import Final
 
+from coord.base.parallel import results_of
+from coord.base.wire.errors import NoAuth, NoNode
 from coord.client._base.znodes import child_of
 from coord.client._requests.calls import Calls
-from coord.parallel import results_of
-from coord.wire.errors import NoAuth, NoNode
 
 RESTORED: Final = 1 << 39
 """A jump in zxids of this size may mean a restore from backup, which undoes writes unnoticed."""

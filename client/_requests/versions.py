@@ -8,19 +8,19 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final
 
-from coord.client._base.errors import ClientClosed
-from coord.client._base.znodes import read_znode, stat_ending
-from coord.client._connection.pipeline import Pending
-from coord.client._requests.calls import Calls
-from coord.wire.errors import BadVersion, NoNode, ZooKeeperError
-from coord.wire.numbers import OpCode
-from coord.wire.requests import (
+from coord.base.wire.errors import BadVersion, NoNode, ZooKeeperError
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.requests import (
     CheckRequest,
     ExistsRequest,
     GetDataRequest,
     ReconfigRequest,
     SetAclRequest,
 )
+from coord.client._base.errors import ClientClosed
+from coord.client._base.znodes import read_znode, stat_ending
+from coord.client._connection.pipeline import Pending
+from coord.client._requests.calls import Calls
 
 CONFIG: Final = "/zookeeper/config"
 """The znode with the ensemble's configuration; the chroot does not apply."""

@@ -4,9 +4,9 @@ from typing import Self
 
 import trio
 
+from coord.base.wire.numbers import WatcherType
 from coord.client._base.runtime.spawning import spawn
 from coord.client._session.watch_registry import Waiter, WatchRegistry
-from coord.wire.numbers import WatcherType
 
 
 class WatchSet:

@@ -8,8 +8,8 @@ from collections.abc import Awaitable
 from contextvars import ContextVar
 from typing import Final, TypeVar
 
-from coord.wire.errors import BadVersion, NodeExists, NoNode, NotEmpty, NoWatcher
-from coord.wire.numbers import OpCode
+from coord.base.wire.errors import BadVersion, NodeExists, NoNode, NotEmpty, NoWatcher
+from coord.base.wire.numbers import OpCode
 
 Result = TypeVar("Result")
 

@@ -5,9 +5,9 @@ from collections.abc import Callable
 
 import trio
 
-from coord.frozen import frozen
-from coord.wire.connection import Reply
-from coord.wire.numbers import EventType
+from coord.base.frozen import frozen
+from coord.base.wire.connection import Reply
+from coord.base.wire.numbers import EventType
 
 EVENTS_MAX = 10_000
 """The limit of events queued for one consumer. Beyond it, one gap marker replaces them all."""

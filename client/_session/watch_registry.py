@@ -14,10 +14,10 @@ from typing import Any, Final, TypeVar
 
 import trio
 
+from coord.base.wire.connection import Notification, Reply
+from coord.base.wire.numbers import EventType, WatcherType
 from coord.client._base.znodes import parent_of
 from coord.client._session.listeners import Change, EventListener
-from coord.wire.connection import Notification, Reply
-from coord.wire.numbers import EventType, WatcherType
 
 CHECK_SECONDS = 5.0
 """A server sends no event for a write that the client may not read, and such a write uses up a

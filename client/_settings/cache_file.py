@@ -13,11 +13,11 @@ from pathlib import Path
 
 import attrs
 
+from coord.base.lazy import json
+from coord.base.wire.address import Address
 from coord.client._base.client_config import Hosts
 from coord.client._base.znodes import new_marker
 from coord.client._settings.releases import Release, release_in
-from coord.lazy import json
-from coord.wire.address import Address
 
 _OTHER_PATH = (
     "ignoring the cache file %s, because it holds the configuration at %s, not at %s: give each"

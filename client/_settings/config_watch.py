@@ -30,6 +30,8 @@ from weakref import WeakSet
 import attrs
 import trio
 
+from coord.base.frozen import frozen
+from coord.base.wire.errors import AuthFailed, NoAuth, SessionClosedRequireSaslAuth, ZooKeeperError
 from coord.client._base.diagnosis.pickling import Unpicklable
 from coord.client._base.errors import FORKED, Away, ClientClosed, ForeignUse
 from coord.client._base.inputs.arguments import (
@@ -61,8 +63,6 @@ from coord.client._settings.releases import (
     release_of,
 )
 from coord.client._watches.watches import ChildrenWatch, Iteration, Watch
-from coord.frozen import frozen
-from coord.wire.errors import AuthFailed, NoAuth, SessionClosedRequireSaslAuth, ZooKeeperError
 
 Settings = TypeVar("Settings")
 

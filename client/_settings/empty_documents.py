@@ -20,12 +20,12 @@ from enum import Enum, auto
 from types import NoneType
 from typing import Any
 
+from coord.base.text.textfile import decoded
 from coord.client._base.znodes import Stat, Znode
 from coord.client._settings.conversion.codec import TOML, YAML, Codec
 from coord.client._settings.conversion.field_types import alternatives, has_fields
 from coord.client._settings.conversion.formats import EMPTY_TOML, is_blank
 from coord.client._settings.conversion.yaml_format import is_empty_yaml
-from coord.text.textfile import decoded
 
 
 class Meaning(Enum):

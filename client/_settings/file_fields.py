@@ -10,6 +10,8 @@ from functools import partial
 from types import GenericAlias, NoneType
 from typing import Any, NamedTuple, get_args
 
+from coord.base.text.textfile import UnknownEncoding, decoded
+from coord.base.wire.errors import NoAuth
 from coord.client._base.znodes import child_of, parent_of
 from coord.client._settings.ambiguous_files import (
     AmbiguousFile,
@@ -49,8 +51,6 @@ from coord.client._settings.conversion.yaml_typing import has_times
 from coord.client._settings.empty_documents import Meaning, format_of, meaning_of_file
 from coord.client._settings.parsed_files import ParsedFiles
 from coord.client._settings.stored_bytes import are_words, typed_form
-from coord.text.textfile import UnknownEncoding, decoded
-from coord.wire.errors import NoAuth
 
 FORMATS = {"json": JSON, "toml": TOML}
 FLAGS = {"true": True, "false": False}

@@ -18,6 +18,17 @@ from typing import Literal, Self
 import attrs
 import trio
 
+from coord.base.frozen import frozen
+from coord.base.lazy import json
+from coord.base.wire.errors import (
+    AuthFailed,
+    NodeExists,
+    NoNode,
+    QuotaExceeded,
+    SessionExpired,
+    ZooKeeperError,
+)
+from coord.base.wire.numbers import CreateFlag, WatcherType
 from coord.client._base.diagnosis.scopes import scope
 from coord.client._base.errors import ClientClosed, ReplyLost, SessionChanged
 from coord.client._base.runtime.spawning import spawn
@@ -28,17 +39,6 @@ from coord.client._session.introduction import this_process
 from coord.client._settings.releases import REPORTS, Release, release_in, release_of
 from coord.client._watches.watches import Iteration, TreeWatch
 from coord.client._znodes.operations import Operations
-from coord.frozen import frozen
-from coord.lazy import json
-from coord.wire.errors import (
-    AuthFailed,
-    NodeExists,
-    NoNode,
-    QuotaExceeded,
-    SessionExpired,
-    ZooKeeperError,
-)
-from coord.wire.numbers import CreateFlag, WatcherType
 
 RETRY_SECONDS = 10.0
 PROBLEMS_MAX = 20

@@ -15,6 +15,7 @@ from enum import EnumType
 from types import NoneType
 from typing import Any, get_args
 
+from coord.base.lazy import difflib
 from coord.client._settings.conversion.field_types import (
     Preprocessed,
     alternatives,
@@ -26,7 +27,6 @@ from coord.client._settings.conversion.field_types import (
 )
 from coord.client._settings.conversion.problems import Fault, Problem
 from coord.client._settings.file_fields import key_of
-from coord.lazy import difflib
 
 
 def reasons_for(problems: Sequence[Problem], cls: Any) -> list[str]:

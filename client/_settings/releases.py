@@ -11,6 +11,8 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from coord.base.frozen import frozen
+from coord.base.lazy import hashlib, lazy_pattern
 from coord.client._base.znodes import Tree, Znode, is_mark
 from coord.client._requests.calls import Calls
 from coord.client._watches.audited_feed import AuditedFeed
@@ -18,8 +20,6 @@ from coord.client._watches.feed import STARVED_PASSES
 from coord.client._watches.mirror import Sight, is_sequential
 from coord.client._watches.watches import TreeWatch
 from coord.client._znodes.operations import Operations
-from coord.frozen import frozen
-from coord.lazy import hashlib, lazy_pattern
 
 REPORTS = ".coord-readers"
 """The readers of PATH report below PATH + REPORTS."""

@@ -13,9 +13,9 @@ from collections.abc import Iterable
 from contextlib import suppress
 from functools import cache, partial
 
+from coord.base.lazy import lazy_pattern
 from coord.client._settings.conversion.base85 import was_unmarked
 from coord.client._settings.conversion.codec import JSON, TOML, YAML, Codec
-from coord.lazy import lazy_pattern
 
 WORDS_LETTERS_MIN = 10
 _WORDS = lazy_pattern(r"[a-z]{4,}([-_][a-z]+)*[0-9]*")

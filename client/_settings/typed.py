@@ -27,6 +27,12 @@ from typing import Any, Generic, TypeVar, overload
 
 import trio
 
+from coord.base.frozen import frozen
+from coord.base.wire.errors import BadVersion, NoAuth, NoNode, ThrottledOp, error_for
+from coord.base.wire.multi import MultiOperation
+from coord.base.wire.numbers import CreateFlag, OpCode
+from coord.base.wire.records import Acl
+from coord.base.wire.requests import CheckRequest, CreateRequest, ExistsRequest
 from coord.client._base.errors import MultiFailed, ReplyLost
 from coord.client._base.znodes import MARK, Stat, child_of, new_marker, read_stat
 from coord.client._connection.pipeline import Pending
@@ -43,12 +49,6 @@ from coord.client._znodes import exactly_once, multi
 from coord.client._znodes.backoff import Backoff
 from coord.client._znodes.operations import Operations
 from coord.client._znodes.transactions import Guard, demanded
-from coord.frozen import frozen
-from coord.wire.errors import BadVersion, NoAuth, NoNode, ThrottledOp, error_for
-from coord.wire.multi import MultiOperation
-from coord.wire.numbers import CreateFlag, OpCode
-from coord.wire.records import Acl
-from coord.wire.requests import CheckRequest, CreateRequest, ExistsRequest
 
 T = TypeVar("T")
 

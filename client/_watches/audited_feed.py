@@ -16,6 +16,11 @@ from collections.abc import Mapping
 from functools import partial
 from itertools import batched
 
+from coord.base.lazy import lazy_pattern
+from coord.base.wire.connection import Reply
+from coord.base.wire.errors import NoNode
+from coord.base.wire.numbers import PERMISSIONS_VERSION, OpCode
+from coord.base.wire.requests import ExistsRequest
 from coord.client._base.znodes import Stat, Znode, read_stat, writing
 from coord.client._connection.pipeline import Pending, Pipeline
 from coord.client._requests.calls import Calls
@@ -23,11 +28,6 @@ from coord.client._session.abilities import ASK_ABILITIES
 from coord.client._session.listeners import Change
 from coord.client._watches.feed import READS_MAX, Feed
 from coord.client._watches.mirror import Sight, is_sequential
-from coord.lazy import lazy_pattern
-from coord.wire.connection import Reply
-from coord.wire.errors import NoNode
-from coord.wire.numbers import PERMISSIONS_VERSION, OpCode
-from coord.wire.requests import ExistsRequest
 
 _COUNT = lazy_pattern(rf"{PERMISSIONS_VERSION}(\d+\.\d+)")
 """The first two numbers of that version count the changes of ACLs, and of users and grants."""

@@ -6,6 +6,8 @@ from inspect import isawaitable
 
 import trio
 
+from coord.base.jute import EncodeError
+from coord.base.wire.errors import ZooKeeperError
 from coord.client._base.diagnosis.scopes import resting_on, scope
 from coord.client._base.diagnosis.self_deadlock import is_for_a_thread
 from coord.client._base.errors import ClientClosed
@@ -16,8 +18,6 @@ from coord.client._requests.calls import Calls, Retries
 from coord.client._requests.waiting import seconds_to_wait, time_limit
 from coord.client._watches.feed import Feed
 from coord.client._watches.watches import Iteration
-from coord.jute import EncodeError
-from coord.wire.errors import ZooKeeperError
 
 
 class Cache(Mapping[str, Znode]):

@@ -21,7 +21,11 @@ from typing import NamedTuple
 
 import trio
 
-from coord import jute
+from coord.base import jute
+from coord.base.wire.connection import Reply
+from coord.base.wire.errors import Unimplemented
+from coord.base.wire.numbers import EventType, OpCode
+from coord.base.wire.requests import ALL_OF_ZXID, ChangesReply, ChangesRequest, SyncRequest, bell_of
 from coord.client._base.errors import PicklableError, ReplyLost
 from coord.client._base.instruments import State
 from coord.client._base.znodes import Stat, is_mark, read_znode
@@ -32,10 +36,6 @@ from coord.client._requests.unchanged import is_unchanged
 from coord.client._session.abilities import ASK_ABILITIES, VISIT_FAILURES, abilities_in, visit
 from coord.client._session.listeners import Change, EventListener
 from coord.client._watches.watches import Iteration
-from coord.wire.connection import Reply
-from coord.wire.errors import Unimplemented
-from coord.wire.numbers import EventType, OpCode
-from coord.wire.requests import ALL_OF_ZXID, ChangesReply, ChangesRequest, SyncRequest, bell_of
 
 ABILITY = "changes"
 

@@ -12,14 +12,14 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import NamedTuple
 
+from coord.base.frozen import frozen
+from coord.base.wire.connection import Reply
+from coord.base.wire.numbers import EventType
 from coord.client._base.znodes import Stat, is_mark, parent_of
 from coord.client._requests.calls import Calls
 from coord.client._session.listeners import Change, EventQueue
 from coord.client._watches.feed import Feed, add_watch
 from coord.client._watches.watches import Iteration
-from coord.frozen import frozen
-from coord.wire.connection import Reply
-from coord.wire.numbers import EventType
 
 
 @frozen

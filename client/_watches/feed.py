@@ -19,18 +19,11 @@ from functools import partial
 
 import trio
 
-from coord import jute
-from coord.client._base.errors import ReplyLost, server_error
-from coord.client._base.znodes import read_stat, read_znode, stat_of
-from coord.client._connection.pipeline import Pending, Pipeline
-from coord.client._requests.calls import Calls
-from coord.client._session.abilities import ASK_ABILITIES
-from coord.client._session.listeners import Change, EventListener
-from coord.client._watches.mirror import USUAL, Mirror, Need, Sight, ZnodeRead
-from coord.wire.connection import Reply
-from coord.wire.errors import NoAuth, NoNode, ThrottledOp, Unimplemented
-from coord.wire.numbers import AddWatchMode, OpCode, WatcherType
-from coord.wire.requests import (
+from coord.base import jute
+from coord.base.wire.connection import Reply
+from coord.base.wire.errors import NoAuth, NoNode, ThrottledOp, Unimplemented
+from coord.base.wire.numbers import AddWatchMode, OpCode, WatcherType
+from coord.base.wire.requests import (
     AddWatchRequest,
     ExistsRequest,
     GetAllChildrenNumberReply,
@@ -39,6 +32,13 @@ from coord.wire.requests import (
     GetChildren2Request,
     GetDataRequest,
 )
+from coord.client._base.errors import ReplyLost, server_error
+from coord.client._base.znodes import read_stat, read_znode, stat_of
+from coord.client._connection.pipeline import Pending, Pipeline
+from coord.client._requests.calls import Calls
+from coord.client._session.abilities import ASK_ABILITIES
+from coord.client._session.listeners import Change, EventListener
+from coord.client._watches.mirror import USUAL, Mirror, Need, Sight, ZnodeRead
 
 READS_MIN = 24
 """The initial limit of reads in flight: a server can buffer that many of the largest replies."""

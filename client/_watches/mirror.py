@@ -33,6 +33,9 @@ import enum
 from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
 
+from coord.base.frozen import define
+from coord.base.lazy import lazy_pattern
+from coord.base.wire.numbers import EventType
 from coord.client._base.znodes import (
     Nodes,
     Stat,
@@ -44,9 +47,6 @@ from coord.client._base.znodes import (
     writing,
 )
 from coord.client._watches.census import Census
-from coord.frozen import define
-from coord.lazy import lazy_pattern
-from coord.wire.numbers import EventType
 
 NEEDS_MAX = 10_000
 """If the waiting reads outnumber the znodes by more than this, a new visit replaces them."""

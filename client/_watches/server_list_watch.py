@@ -2,13 +2,13 @@
 
 import logging
 
+from coord.base.wire.address import members
+from coord.base.wire.errors import AuthFailed, ZooKeeperError
 from coord.client._base.errors import ClientClosed
 from coord.client._connection.server_choice import ServerList
 from coord.client._requests.calls import Calls
 from coord.client._requests.versions import CONFIG
 from coord.client._watches.watches import Watch
-from coord.wire.address import members
-from coord.wire.errors import AuthFailed, ZooKeeperError
 
 _log = logging.getLogger("coord.client.ensemble")
 

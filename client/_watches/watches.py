@@ -16,13 +16,13 @@ from typing import ClassVar, Generic, Self, TypeVar
 
 import trio
 
+from coord.base.wire.errors import NoNode, ZooKeeperError
+from coord.base.wire.numbers import WatcherType
 from coord.client._base.diagnosis.completion import Curated
 from coord.client._base.instruments import State
 from coord.client._base.znodes import Tree, Znode, is_mark, writing
 from coord.client._requests.calls import Calls
 from coord.client._watches.feed import Feed
-from coord.wire.errors import NoNode, ZooKeeperError
-from coord.wire.numbers import WatcherType
 
 Item = TypeVar("Item")
 

@@ -25,17 +25,17 @@ from typing import Any, TypeVar, cast
 
 import attrs
 
+from coord.base.frozen import define, frozen
+from coord.base.parallel import for_each
+from coord.base.wire.errors import NodeExists, NoNode, ZooKeeperError
+from coord.base.wire.multi import MultiOperation
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.requests import DeleteRequest, SetDataReply, SetDataRequest
 from coord.client._base.errors import ClientClosed, MultiFailed, OutcomeUnknown, ReplyLost
 from coord.client._base.znodes import MARK, Stat, new_marker
 from coord.client._requests import lost_replies
 from coord.client._requests.calls import Calls
 from coord.client._znodes import multi
-from coord.frozen import define, frozen
-from coord.parallel import for_each
-from coord.wire.errors import NodeExists, NoNode, ZooKeeperError
-from coord.wire.multi import MultiOperation
-from coord.wire.numbers import OpCode
-from coord.wire.requests import DeleteRequest, SetDataReply, SetDataRequest
 
 T = TypeVar("T")
 

@@ -6,14 +6,14 @@ report which write failed, so that a recipe can decide what to do next.
 
 from typing import Any
 
+from coord.base.wire.multi import MultiOperation, MultiRequest
+from coord.base.wire.numbers import CreateFlag, OpCode
+from coord.base.wire.requests import CheckRequest, CreateRequest, DeleteRequest, SetDataRequest
 from coord.client._base.errors import MultiFailed
 from coord.client._base.session import Session
 from coord.client._connection.pipeline import Pending
 from coord.client._requests.calls import Calls
 from coord.client._znodes.transactions import commit as commit
-from coord.wire.multi import MultiOperation, MultiRequest
-from coord.wire.numbers import CreateFlag, OpCode
-from coord.wire.requests import CheckRequest, CreateRequest, DeleteRequest, SetDataRequest
 
 
 def create(

@@ -13,6 +13,23 @@ from typing import Literal, overload
 
 import attrs
 
+from coord.base.wire.errors import BadVersion, NoNode, NoWatcher
+from coord.base.wire.numbers import AddWatchMode, OpCode, WatcherType
+from coord.base.wire.records import Acl
+from coord.base.wire.requests import (
+    AddWatchRequest,
+    CheckRequest,
+    CheckWatchesRequest,
+    DeleteRequest,
+    GetAclRequest,
+    GetAllChildrenNumberRequest,
+    GetEphemeralsRequest,
+    ReconfigRequest,
+    RemoveWatchesRequest,
+    SetAclRequest,
+    SyncRequest,
+    WhoAmIRequest,
+)
 from coord.client._base.client_config import refuse_odd_path
 from coord.client._base.diagnosis.completion import Curated
 from coord.client._base.errors import NotAllPut, OutcomeUnknown, ReplyLost
@@ -28,23 +45,6 @@ from coord.client._requests.versions import CONFIG, explain_version
 from coord.client._requests.waiting import waiting_for
 from coord.client._session.expected_errors import with_missing_parent
 from coord.client._znodes.transactions import Batch, Snapshot, Transaction
-from coord.wire.errors import BadVersion, NoNode, NoWatcher
-from coord.wire.numbers import AddWatchMode, OpCode, WatcherType
-from coord.wire.records import Acl
-from coord.wire.requests import (
-    AddWatchRequest,
-    CheckRequest,
-    CheckWatchesRequest,
-    DeleteRequest,
-    GetAclRequest,
-    GetAllChildrenNumberRequest,
-    GetEphemeralsRequest,
-    ReconfigRequest,
-    RemoveWatchesRequest,
-    SetAclRequest,
-    SyncRequest,
-    WhoAmIRequest,
-)
 
 PUT_AT_ONCE = 500
 

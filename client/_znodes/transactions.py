@@ -10,23 +10,13 @@ from typing import Any, Generic, Protocol, Self, TypeVar, cast
 
 import attrs
 
-from coord import jute
-from coord.client._base.diagnosis.completion import Curated
-from coord.client._base.diagnosis.scopes import Forgettable
-from coord.client._base.errors import MultiFailed, OutcomeUnknown, ReplyLost, refusal
-from coord.client._base.session import Session
-from coord.client._base.znodes import Stat, Znode, read_stat, read_znode, stat_of
-from coord.client._connection.connection import PendingRequest, seen
-from coord.client._connection.pipeline import Decode, Pending, new_sync
-from coord.client._process.interception import notice_call
-from coord.client._requests.calls import Calls, create_flag, ms_of_ttl
-from coord.client._requests.versions import explain_version, version_reasons
-from coord.frozen import frozen
-from coord.wire.errors import BadVersion, NoNode, RuntimeInconsistency, ZooKeeperError
-from coord.wire.multi import MultiOperation, MultiReply, MultiRequest
-from coord.wire.numbers import OpCode
-from coord.wire.records import Acl
-from coord.wire.requests import (
+from coord.base import jute
+from coord.base.frozen import frozen
+from coord.base.wire.errors import BadVersion, NoNode, RuntimeInconsistency, ZooKeeperError
+from coord.base.wire.multi import MultiOperation, MultiReply, MultiRequest
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.records import Acl
+from coord.base.wire.requests import (
     CheckRequest,
     Create2Reply,
     CreateReply,
@@ -42,6 +32,16 @@ from coord.wire.requests import (
     SetDataReply,
     SetDataRequest,
 )
+from coord.client._base.diagnosis.completion import Curated
+from coord.client._base.diagnosis.scopes import Forgettable
+from coord.client._base.errors import MultiFailed, OutcomeUnknown, ReplyLost, refusal
+from coord.client._base.session import Session
+from coord.client._base.znodes import Stat, Znode, read_stat, read_znode, stat_of
+from coord.client._connection.connection import PendingRequest, seen
+from coord.client._connection.pipeline import Decode, Pending, new_sync
+from coord.client._process.interception import notice_call
+from coord.client._requests.calls import Calls, create_flag, ms_of_ttl
+from coord.client._requests.versions import explain_version, version_reasons
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")

@@ -1,4 +1,4 @@
-"""Runs the in-memory replicas of `coord.virtual` on Trio's clock.
+"""Runs the in-memory replicas of `coord.core.virtual` on Trio's clock.
 
 One Trio task runs all replicas. It handles everything that is due before time goes on. So without
 latency a request is answered, and applied on all replicas, at the moment when it is sent.
@@ -9,7 +9,7 @@ from typing import Any
 
 import trio
 
-from coord.virtual.timeline import Timeline
+from coord.core.virtual.timeline import Timeline
 
 
 class Loop(Timeline):

@@ -25,5 +25,7 @@ _ROOT = Path(__file__).parents[2]
 hiddenimports: list[str] = []
 if find_spec(_SHARED):
     _sources = json.loads((_ROOT / "coord" / "compiled.json").read_bytes())
-    _used = [_ROOT / each for each in _sources if each.startswith(("coord/client/", "coord/wire/"))]
+    _used = [
+        _ROOT / each for each in _sources if each.startswith(("coord/client/", "coord/base/wire/"))
+    ]
     hiddenimports = sorted({_SHARED, *(name for each in _used for name in _imports_of(each))})

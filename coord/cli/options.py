@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import click
 
-from coord.text.duration import seconds_of
+from coord.base.text.duration import seconds_of
 
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
@@ -165,7 +165,7 @@ def path_argument(*, is_written: bool = False, default: str | None = None) -> De
 
 def quorum_text(_context: click.Context, _option: click.Parameter, text: str) -> str:
     """An option's callback: warn if a quorum system's text gives a size that has no effect."""
-    from coord.quorums.text import ignored_size  # most commands need no quorums
+    from coord.core.quorums.text import ignored_size  # most commands need no quorums
 
     if ignored := ignored_size(text):
         click.echo(f"warning: {ignored}", err=True)
@@ -213,7 +213,7 @@ def duration_option(*names: str, unit: str = "s", **settings: Any) -> Decorator:
 
 def algorithm_option(meaning: str) -> Decorator:
     """Add --digest-algorithm, which gives a tuple of names."""
-    from coord.state.passwords import algorithms_in  # too slow for `coord lock`
+    from coord.core.state.passwords import algorithms_in  # too slow for `coord lock`
 
     callback = parsed(algorithms_in, ())
     return option("--digest-algorithm", metavar="NAME", callback=callback, help=meaning)

@@ -22,7 +22,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, Self
 
-from coord.host import unix
+from coord.base.host import unix
 
 LOG = logging.getLogger("coord.cli.hangups")
 SAME_MOMENT_S: Final = 0.5

@@ -4,8 +4,8 @@ import base64
 import sys
 from typing import Any
 
+from coord.base.text.difference import visible
 from coord.client import Stat, Znode
-from coord.text.difference import visible
 
 
 def for_terminal(data: bytes) -> bytes:

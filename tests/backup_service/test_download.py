@@ -4,8 +4,8 @@ import io
 
 import pytest
 
-from coord.backup_service import download
-from coord.wire.errors import BadArguments
+from coord.base.wire.errors import BadArguments
+from coord.programs.backup_service import download
 
 
 @pytest.mark.parametrize(("is_seekable", "attempts"), [(True, 5), (False, 1)])

@@ -10,14 +10,14 @@ import attrs
 import pytest
 import trio
 
-from coord.backup_service import following
-from coord.backups.followed_backup import FollowedBackupError, Stretch, backups_in
-from coord.backups.followed_files import Damage, path_of
+from coord.base.wire.errors import BadArguments
+from coord.base.wire.numbers import OpCode
 from coord.client.testing import ensemble
-from coord.consensus.log import LogPosition
-from coord.driver.disk.live_backups import LiveBackups
-from coord.wire.errors import BadArguments
-from coord.wire.numbers import OpCode
+from coord.core.consensus.log import LogPosition
+from coord.programs.backup_service import following
+from coord.server.backups.followed_backup import FollowedBackupError, Stretch, backups_in
+from coord.server.backups.followed_files import Damage, path_of
+from coord.server.driver.disk.live_backups import LiveBackups
 from tests.backup_service.warning import WarningFollowing
 from tests.driver.disk.live_backups import (
     FlushingClient,

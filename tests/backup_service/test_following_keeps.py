@@ -10,12 +10,12 @@ import attrs
 import pytest
 import trio
 
-from coord.backup_service import following
-from coord.backups import followed_backup, followed_files, followed_pruning, unfinished
-from coord.backups.followed_backup import FollowedWriter, backups_in, stretches_in
-from coord.backups.followed_files import Damage
-from coord.consensus.configuration import Configuration
-from coord.driver.disk.live_backups import IDLE_S, LOOK_EVERY_S
+from coord.core.consensus.configuration import Configuration
+from coord.programs.backup_service import following
+from coord.server.backups import followed_backup, followed_files, followed_pruning, unfinished
+from coord.server.backups.followed_backup import FollowedWriter, backups_in, stretches_in
+from coord.server.backups.followed_files import Damage
+from coord.server.driver.disk.live_backups import IDLE_S, LOOK_EVERY_S
 from tests.backup_service.warning import WarningFollowing
 from tests.driver.disk.live_backups import FlushingClient, guarded
 

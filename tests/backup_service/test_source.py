@@ -6,16 +6,16 @@ from contextlib import ExitStack, closing
 import pytest
 import trio
 
-from coord.backup_service.download import copy
-from coord.backup_service.source import with_backup
-from coord.backups.backup_file import read
+from coord.base.hedging import HEDGE_AFTER_S
+from coord.base.wire.errors import NoAuth, OperationTimeout
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.requests import BACKUP_PIECES
 from coord.client._connection.connection import SessionConnection
-from coord.driver.disk.live_backups import DATA_WITHIN_S, IDLE_S, LiveBackups
-from coord.hedging import HEDGE_AFTER_S
-from coord.storage.snapshots import CHUNK_BYTES
-from coord.wire.errors import NoAuth, OperationTimeout
-from coord.wire.numbers import OpCode
-from coord.wire.requests import BACKUP_PIECES
+from coord.programs.backup_service.download import copy
+from coord.programs.backup_service.source import with_backup
+from coord.server.backups.backup_file import read
+from coord.server.driver.disk.live_backups import DATA_WITHIN_S, IDLE_S, LiveBackups
+from coord.server.storage.snapshots import CHUNK_BYTES
 from tests.driver.disk.live_backups import (
     ManualCheckpointer,
     NearClient,

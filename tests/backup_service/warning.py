@@ -1,7 +1,7 @@
 """The backup service, as tests run it."""
 
-from coord.backup_service.following import Following
 from coord.cli.output import warn
+from coord.programs.backup_service.following import Following
 
 
 class WarningFollowing(Following):

@@ -1,1 +1,1 @@
-"""Tests of `coord.backups`: full and continuous backups, restores, and rescues of a lost quorum."""
+"""Tests of `coord.server.backups`: backups, restores, and rescues of a lost quorum."""

@@ -9,8 +9,8 @@ from click.testing import CliRunner
 
 from coord.cli.data.backup import backup
 from coord.cli.data.restore import restore
-from coord.operations.machine import StateMachine
-from coord.storage.storage import Storage
+from coord.core.operations.machine import StateMachine
+from coord.server.storage.storage import Storage
 from tests.backups.followed import Followed
 from tests.storage.survivors import StoredShell
 

@@ -4,9 +4,9 @@ import io
 
 import pytest
 
-from coord.backups.backup_file import read
-from coord.backups.restore import NewEnsemble, restore
-from coord.config import structure
+from coord.server.backups.backup_file import read
+from coord.server.backups.restore import NewEnsemble, restore
+from coord.server.config import structure
 from tests.storage.survivors import ALL_KINDS, StoredReplica
 
 

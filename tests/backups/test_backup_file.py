@@ -8,20 +8,20 @@ from zlib import crc32
 import attrs
 import pytest
 
-from coord.backups.backup_file import Backup, BackupError, BackupReader, read, without_key
-from coord.backups.followed_backup import FollowedWriter
-from coord.backups.restore import Rescue
-from coord.consensus.configuration import Configuration
-from coord.consensus.log import ORIGIN, EntryKind, make_entry
-from coord.operations.machine import StateMachine
-from coord.operations.sessions import AttachRequest
-from coord.state.store import Table
-from coord.state.tree import STATE_KEY, recompute_digest
-from coord.storage import snapshots
-from coord.storage.errors import DataFolderError
-from coord.storage.lmdb_environment import whole_file
-from coord.storage.storage import Storage
-from coord.wire.errors import SessionExpired
+from coord.base.wire.errors import SessionExpired
+from coord.core.consensus.configuration import Configuration
+from coord.core.consensus.log import ORIGIN, EntryKind, make_entry
+from coord.core.operations.machine import StateMachine
+from coord.core.operations.sessions import AttachRequest
+from coord.core.state.store import Table
+from coord.core.state.tree import STATE_KEY, recompute_digest
+from coord.server.backups.backup_file import Backup, BackupError, BackupReader, read, without_key
+from coord.server.backups.followed_backup import FollowedWriter
+from coord.server.backups.restore import Rescue
+from coord.server.storage import snapshots
+from coord.server.storage.errors import DataFolderError
+from coord.server.storage.lmdb_environment import whole_file
+from coord.server.storage.storage import Storage
 from tests.backups.restores import replica, restored, whole
 from tests.operations.server import SETTINGS, TIME_MS
 from tests.state.trees import damaged

@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from coord.cli.data.restore import restore
-from coord.consensus.configuration import Configuration, ensemble_number
+from coord.core.consensus.configuration import Configuration, ensemble_number
 from tests.backups.followed import followed
 from tests.backups.followed_folders import CONFIG
 

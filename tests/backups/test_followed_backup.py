@@ -7,18 +7,18 @@ from functools import partial
 import pytest
 from click.testing import CliRunner
 
-from coord.backups import followed_backup as archiving
-from coord.backups import replay as replaying
-from coord.backups.followed_backup import (
+from coord.cli.data.backup import backup
+from coord.server.backups import followed_backup as archiving
+from coord.server.backups import replay as replaying
+from coord.server.backups.followed_backup import (
     FollowedBackupError,
     FollowedWriter,
     GapError,
     backups_in,
     stretches_in,
 )
-from coord.backups.followed_files import FollowedFiles, unreadable
-from coord.backups.replay import LossError
-from coord.cli.data.backup import backup
+from coord.server.backups.followed_files import FollowedFiles, unreadable
+from coord.server.backups.replay import LossError
 from tests.backups.followed import followed
 from tests.operations.server import SETTINGS, TIME_MS
 

@@ -11,9 +11,9 @@ from functools import partial
 import pytest
 from click.testing import CliRunner
 
-from coord.backups.followed_backup import backups_in
-from coord.backups.followed_files import MAGIC, SECTOR_BYTES
 from coord.cli.data.backup import backup
+from coord.server.backups.followed_backup import backups_in
+from coord.server.backups.followed_files import MAGIC, SECTOR_BYTES
 from tests.backups.followed import Followed
 from tests.backups.followed_folders import flip, flipped, kept
 

@@ -2,7 +2,7 @@
 
 import attrs
 
-from coord.backups import followed_scrub
+from coord.server.backups import followed_scrub
 from tests.backups.followed import followed
 
 __all__ = ["followed"]

@@ -4,10 +4,10 @@ import shutil
 
 import pytest
 
-from coord.backups.offline import stopped_backup
-from coord.operations.machine import StateMachine
-from coord.storage.errors import DamagedEntry, DamagedLog, DataFolderError
-from coord.storage.storage import Storage
+from coord.core.operations.machine import StateMachine
+from coord.server.backups.offline import stopped_backup
+from coord.server.storage.errors import DamagedEntry, DamagedLog, DataFolderError
+from coord.server.storage.storage import Storage
 from tests.backups.restores import replica, restored, whole
 from tests.storage.samples import persist, spoil
 from tests.storage.survivors import StoredReplica, StoredShell

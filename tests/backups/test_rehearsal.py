@@ -9,10 +9,10 @@ import io
 import pytest
 from click.testing import CliRunner
 
-from coord.backups.backup_file import Backup
-from coord.backups.rehearsal import note_rehearsal, rehearse_file, rehearsed_s
 from coord.cli.data.backup import backup
-from coord.storage.errors import DamagedTree
+from coord.server.backups.backup_file import Backup
+from coord.server.backups.rehearsal import note_rehearsal, rehearse_file, rehearsed_s
+from coord.server.storage.errors import DamagedTree
 from tests.backups.followed_folders import FollowedFolder, flip
 from tests.backups.restores import replica
 from tests.operations.server import TIME_MS

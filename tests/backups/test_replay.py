@@ -9,23 +9,23 @@ from contextlib import closing
 import attrs
 import pytest
 
-from coord import jute
-from coord.backups import replay as replaying
-from coord.backups.backup_file import Backup
-from coord.backups.catch_up import AppliedState
-from coord.backups.followed_backup import FollowedBackupError, stretches_in
-from coord.backups.followed_files import FollowedFiles
-from coord.backups.replay import Replay, WantedState
-from coord.backups.restore import NewEnsemble, restore
-from coord.consensus.configuration import Configuration
-from coord.consensus.log import EntryKind, make_entry
-from coord.operations import batch
-from coord.operations.context import SILENCE
-from coord.operations.machine import StateMachine
-from coord.operations.slices import Budget
-from coord.storage.storage import Storage
-from coord.wire.numbers import OpCode
-from coord.wire.requests import SetDataRequest
+from coord.base import jute
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.requests import SetDataRequest
+from coord.core.consensus.configuration import Configuration
+from coord.core.consensus.log import EntryKind, make_entry
+from coord.core.operations import batch
+from coord.core.operations.context import SILENCE
+from coord.core.operations.machine import StateMachine
+from coord.core.operations.slices import Budget
+from coord.server.backups import replay as replaying
+from coord.server.backups.backup_file import Backup
+from coord.server.backups.catch_up import AppliedState
+from coord.server.backups.followed_backup import FollowedBackupError, stretches_in
+from coord.server.backups.followed_files import FollowedFiles
+from coord.server.backups.replay import Replay, WantedState
+from coord.server.backups.restore import NewEnsemble, restore
+from coord.server.storage.storage import Storage
 from tests.backups.followed import followed
 from tests.backups.restores import config
 from tests.operations.server import TIME_MS

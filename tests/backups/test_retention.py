@@ -6,7 +6,7 @@ from itertools import pairwise
 import attrs
 import pytest
 
-from coord.backups.retention import HeldBackup, Situation, deletion
+from coord.server.backups.retention import HeldBackup, Situation, deletion
 
 HOUR, DAY = 3600, 86400
 

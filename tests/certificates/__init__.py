@@ -1,1 +1,1 @@
-"""Tests of `coord.certificates`: issuing and renewing an ensemble's TLS certificates."""
+"""Tests of `coord.programs.certificates`: issuing and renewing an ensemble's TLS certificates."""

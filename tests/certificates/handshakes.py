@@ -4,7 +4,7 @@ import contextlib
 import ssl
 from pathlib import Path
 
-from coord.wire.address import certified_name
+from coord.base.wire.address import certified_name
 
 OUTPUT = Path("coord-ensemble")
 

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from coord.certificates import authority
-from coord.config import load
+from coord.programs.certificates import authority
+from coord.server.config import load
 from tests.certificates.handshakes import verified
 from tests.support.commands import coord_here
 from tests.support.pages import example, page

@@ -5,6 +5,7 @@ import os
 import pytest
 from click.testing import CliRunner
 
+from coord.base.wire.address import Address
 from coord.cli import connecting
 from coord.cli.child.job_environment import job_environment
 from coord.cli.data import migrate
@@ -16,9 +17,8 @@ from coord.cli.main import main
 from coord.cli.serve.dev_hints import uses
 from coord.cli.server_errors import access_advice
 from coord.client import ClientConfig, NoAuth
-from coord.publishing.fetching import other_login
-from coord.status.report import failure
-from coord.wire.address import Address
+from coord.core.status.report import failure
+from coord.programs.publishing.fetching import other_login
 from tests.support.certificates import Authority
 from tests.support.processes import reserve_ports
 

@@ -7,8 +7,8 @@ from attrs import evolve
 
 from coord.cli.failover.commands import failover
 from coord.client import ClientConfig
-from coord.failover.rules.state import Election, Health, Phase, Report
-from coord.failover.znodes import STATE, encoded, member
+from coord.programs.failover.rules.state import Election, Health, Phase, Report
+from coord.programs.failover.znodes import STATE, encoded, member
 from tests.cli.in_memory import KitCommands
 
 HOOKS = ["--check=true", "--promote=true", "--demote=true"]

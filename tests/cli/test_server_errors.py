@@ -9,7 +9,7 @@ import trio
 from coord.cli.main import main
 from coord.cli.server_errors import while_connected
 from coord.client import ConnectionLoss
-from coord.publishing.reader_reports import await_readers
+from coord.programs.publishing.reader_reports import await_readers
 from tests.cli.in_memory import KitCommands
 
 

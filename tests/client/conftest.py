@@ -14,7 +14,7 @@ import pytest
 import trio.testing
 
 from coord import client
-from coord.state.passwords import digest_id
+from coord.core.state.passwords import digest_id
 from tests.client.support.fake import Fake, fake_ensemble
 from tests.client.support.real_znodes import SUPER, OnlyTheFakeError
 from tests.client.support.relay import Relay, relayed

@@ -7,21 +7,21 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from coord import jute
-from coord.admin_requests import (
+from coord.base import jute
+from coord.base.hedging import HEDGE_AFTER_S
+from coord.base.wire.connection import Reply
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.requests import BackupReply, HistoryRequest, ReconfigRequest
+from coord.client._base.errors import ReplyLost
+from coord.client._connection.distances import Distances
+from coord.client._connection.near_servers import NearServers
+from coord.programs.admin_requests import (
     MORE_HISTORY_WITHIN_S,
     backup_pieces,
     history_answers,
     other_replicas,
 )
-from coord.client._base.errors import ReplyLost
-from coord.client._connection.distances import Distances
-from coord.client._connection.near_servers import NearServers
-from coord.driver.disk.live_backups import LiveBackups
-from coord.hedging import HEDGE_AFTER_S
-from coord.wire.connection import Reply
-from coord.wire.numbers import OpCode
-from coord.wire.requests import BackupReply, HistoryRequest, ReconfigRequest
+from coord.server.driver.disk.live_backups import LiveBackups
 from tests.driver.disk.live_backups import offer
 
 

@@ -34,8 +34,8 @@ def test_every_public_name_has_an_example():
     """A class or function needs an example in its own docstring.
 
     A method may have it in its class's docstring instead, except that each method of `Client` needs
-    its own. A name from `coord.wire`, which the server shares, only has to appear in some example,
-    and not even that if users never meet it.
+    its own. A name from `coord.base.wire`, which the server shares, only has to appear in some
+    example, and not even that if users never meet it.
     """
     everywhere = [code for _, code in EXAMPLES]
     missing = []

@@ -12,12 +12,12 @@ import trio
 from outcome import Value
 
 from coord import client
+from coord.base.wire.errors import ThrottledOp
+from coord.base.wire.numbers import OpCode
 from coord.client import blocking, testing
 from coord.client._flavours import asyncio_tasks, thread_calls
 from coord.client._flavours.bridge import Body
 from coord.client._process.exit_and_fork import PROCESS
-from coord.wire.errors import ThrottledOp
-from coord.wire.numbers import OpCode
 from tests.client.support.waiting import compute_until, cut_off, leave, until_quiet
 from tests.support.episodes import twice_async
 

@@ -6,16 +6,16 @@ from contextlib import nullcontext
 import pytest
 import trio
 
+from coord.base.wire.errors import SessionClosedRequireSaslAuth
+from coord.base.wire.numbers import OpCode, UserAction
+from coord.base.wire.requests import ChangeUserRequest
 from coord.cli.ensemble.reconfiguration import ReconfigClient
 from coord.cli.ensemble.user_requests import UsersClient
 from coord.cli.locks.report import LockReport
 from coord.cli.server_errors import refusal_text
 from coord.cli.shell.output import Output
 from coord.client import Acl, AuthFailed, Id, LockLost, NoAuth, Permission, testing
-from coord.state.passwords import SALT_BYTES, proof_of, salted
-from coord.wire.errors import SessionClosedRequireSaslAuth
-from coord.wire.numbers import OpCode, UserAction
-from coord.wire.requests import ChangeUserRequest
+from coord.core.state.passwords import SALT_BYTES, proof_of, salted
 from tests.cli.in_memory import SUPER
 from tests.support.super_user import with_super_user
 
@@ -296,7 +296,7 @@ async def test_a_super_user_login_still_works_after_the_anonymous_scheme(servers
 
 
 async def test_connect_fails_if_the_server_lacks_the_anonymous_scheme(servers, monkeypatch):
-    monkeypatch.setattr("coord.operations.acls.ANONYMOUS", "unknown to older releases")
+    monkeypatch.setattr("coord.core.operations.acls.ANONYMOUS", "unknown to older releases")
     with pytest.raises(AuthFailed, match="upgrade all replicas"):
         await entered(servers.connect(auth=["anonymous:"]))
 

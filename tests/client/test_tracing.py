@@ -14,9 +14,9 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
 from coord import client
+from coord.base.wire.numbers import EventType, OpCode
 from coord.client import blocking, testing
 from coord.client.tracing import FOLDERS_MAX, PATHS_MAX, OpenTelemetryInstrument
-from coord.wire.numbers import EventType, OpCode
 
 NO_NODE, LOST = client.NoNode.code, client.ConnectionLoss.code
 

@@ -13,8 +13,8 @@ import attrs
 import trio
 
 from coord import client
+from coord.base.wire import errors
 from coord.client import Call, Client, ClientConfig, Instrument, Stat, Tls, testing
-from coord.wire import errors
 
 
 @attrs.frozen

@@ -18,6 +18,7 @@ from typing import Self
 ROOT = Path(__file__).resolve().parents[2]
 TOOL = "tests/compare"
 VERSION = re.compile(rb"^__version__ = .*", re.MULTILINE)
+PART = re.compile(rb"\bcoord\.(base|core)\b")
 
 
 class CannotRunError(Exception):
@@ -61,6 +62,9 @@ class Checkout:
         subprocess.run(["tar", "-xf", "-"], cwd=root, input=git("archive", revision), check=True)
         shutil.rmtree(root / TOOL, ignore_errors=True)
         shutil.copytree(beside.root / TOOL, root / TOOL)
+        if (root / "coord/wire").is_dir():  # up to 0.19, the parts had no folders
+            for module in (root / TOOL).glob("*.py"):
+                module.write_bytes(PART.sub(b"coord", module.read_bytes()))
         own, other = (each / "coord/__init__.py" for each in (root, beside.root))
         own.write_bytes(VERSION.sub(VERSION.search(other.read_bytes())[0], own.read_bytes()))
         return cls(revision, root)

@@ -10,8 +10,8 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import trio
 
 from coord import client
-from coord.wire.errors import NoAuth
-from coord.wire.numbers import OpCode
+from coord.base.wire.errors import NoAuth
+from coord.base.wire.numbers import OpCode
 from tests.compare.story import Story
 
 PATH = "/x"

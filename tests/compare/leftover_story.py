@@ -8,8 +8,8 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from coord.wire.errors import NoAuth, SessionClosedRequireSaslAuth
-from coord.wire.numbers import OpCode
+from coord.base.wire.errors import NoAuth, SessionClosedRequireSaslAuth
+from coord.base.wire.numbers import OpCode
 from tests.compare.story import Story
 
 ALL_REQUESTS = set(OpCode) - {OpCode.PING, OpCode.AUTH, OpCode.SYNC, OpCode.CLOSE_SESSION}

@@ -7,11 +7,11 @@ from functools import partial
 
 import trio.testing
 
-from coord import jute
-from coord.wire.errors import AuthFailed
-from coord.wire.numbers import ABILITIES_PATH, ACCESS, OpCode
-from coord.wire.pings import NO_PROOF, PROOF
-from coord.wire.requests import GetDataReply
+from coord.base import jute
+from coord.base.wire.errors import AuthFailed
+from coord.base.wire.numbers import ABILITIES_PATH, ACCESS, OpCode
+from coord.base.wire.pings import NO_PROOF, PROOF
+from coord.base.wire.requests import GetDataReply
 from tests.client.support.fake import Fake
 
 

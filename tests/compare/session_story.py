@@ -9,11 +9,11 @@ from functools import partial
 import trio
 
 from coord import client
+from coord.base.wire.errors import NoAuth, ThrottledOp
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.pings import NO_PROOF, PROOF
 from coord.client._session import returning
 from coord.client.client import running
-from coord.wire.errors import NoAuth, ThrottledOp
-from coord.wire.numbers import OpCode
-from coord.wire.pings import NO_PROOF, PROOF
 from tests.compare.story import Story
 from tests.simulation.replica_switching import make_clients_switch
 

@@ -1,1 +1,1 @@
-"""Tests of `coord.config`: reading a replica's TOML file or zoo.cfg, and its TLS and SASL."""
+"""Tests of `coord.server.config`: a replica's TOML file or zoo.cfg, and its TLS and SASL."""

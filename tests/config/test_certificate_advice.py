@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from coord.config import ConfigError, load
-from coord.config.credentials import contexts, status_context, trouble
+from coord.server.config import ConfigError, load
+from coord.server.config.credentials import contexts, status_context, trouble
 from tests.support.certificates import LONG_AGO, Authority, admits
 from tests.support.commands import run
 from tests.support.pages import example, page

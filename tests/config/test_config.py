@@ -3,9 +3,9 @@
 import attrs
 import pytest
 
-from coord.config import ConfigError, load, structure
-from coord.config.config import Address
-from coord.state.passwords import digest_id
+from coord.core.state.passwords import digest_id
+from coord.server.config import ConfigError, load, structure
+from coord.server.config.config import Address
 from tests.support.certificates import LATER, Authority
 
 GOOD = """

@@ -5,7 +5,7 @@ from base64 import b64decode
 
 import pytest
 
-from coord.config import credentials
+from coord.server.config import credentials
 from tests.support.certificates import Authority
 from tests.support.pem_files import files, folder
 

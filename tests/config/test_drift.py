@@ -5,13 +5,13 @@ from functools import reduce
 import attrs
 import pytest
 
-from coord import jute
-from coord.config import structure
-from coord.config.config import FileFacts
-from coord.config.drift import drift as differences
-from coord.config.drift import is_of_another_open_ensemble, is_open_against
-from coord.consensus.configuration import Configuration, MemberRole
-from coord.state.genesis import Settings
+from coord.base import jute
+from coord.core.consensus.configuration import Configuration, MemberRole
+from coord.core.state.genesis import Settings
+from coord.server.config import structure
+from coord.server.config.config import FileFacts
+from coord.server.config.drift import drift as differences
+from coord.server.config.drift import is_of_another_open_ensemble, is_open_against
 
 REPLICAS = [{"id": i, "peer": f"h{i}:2888", "client": f"h{i}:2181"} for i in (1, 2, 3)]
 FILE = structure({"id": 1, "data_dir": "/d", "replicas": REPLICAS})

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from coord.config import ConfigError, load
-from coord.config.security_warnings import warnings_for_file
+from coord.server.config import ConfigError, load
+from coord.server.config.security_warnings import warnings_for_file
 from tests.support.certificates import Authority
 from tests.support.commands import run
 from tests.support.secure_servers import key_store

@@ -5,7 +5,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.config.sasl import (
+from coord.base.wire import digest_md5
+from coord.base.wire.errors import AuthFailed
+from coord.server.config.sasl import (
     NAMES,
     UNPROTECTED,
     DigestLogin,
@@ -14,8 +16,6 @@ from coord.config.sasl import (
     logins,
     named,
 )
-from coord.wire import digest_md5
-from coord.wire.errors import AuthFailed
 
 client = pytest.importorskip("puresasl.client", reason="pure-sasl is not installed")
 

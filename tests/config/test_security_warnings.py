@@ -5,10 +5,10 @@ from pathlib import Path
 import attrs
 import pytest
 
-from coord.config import ConfigError, structure
-from coord.config.security_warnings import security_warnings, warnings_for_file
-from coord.state.passwords import digest_id
-from coord.wire.address import Address
+from coord.base.wire.address import Address
+from coord.core.state.passwords import digest_id
+from coord.server.config import ConfigError, structure
+from coord.server.config.security_warnings import security_warnings, warnings_for_file
 from tests.support.certificates import Authority
 from tests.support.commands import coord_here
 

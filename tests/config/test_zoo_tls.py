@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.config import ConfigError, load
-from coord.config.security_warnings import warnings_for_file
-from coord.wire.address import Address
+from coord.base.wire.address import Address
+from coord.server.config import ConfigError, load
+from coord.server.config.security_warnings import warnings_for_file
 from tests.support.certificates import Authority
 from tests.support.secure_servers import key_store
 

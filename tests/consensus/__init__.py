@@ -1,1 +1,1 @@
-"""Tests of `coord.consensus`, on one node with scripted peers or on a simulated ensemble."""
+"""Tests of `coord.core.consensus`, on one node with scripted peers or on a simulated ensemble."""

@@ -2,7 +2,7 @@
 
 from collections import deque
 
-from coord.consensus.messages import Message
+from coord.core.consensus.messages import Message
 from tests.exploration.walks import Walk, WalkingReplica
 
 DELAY_MS = 25

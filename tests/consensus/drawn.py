@@ -3,8 +3,8 @@
 import attrs
 from hypothesis import strategies as st
 
-from coord.consensus.log import LogEntry
-from coord.consensus.messages import LogPrefix, Message
+from coord.core.consensus.log import LogEntry
+from coord.core.consensus.messages import LogPrefix, Message
 
 numbers = st.integers(0, (1 << 63) - 1)
 chains = st.integers(0, (1 << 64) - 1)

@@ -2,10 +2,10 @@
 
 import attrs
 
-from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
-from coord.consensus.journal import Journal
-from coord.consensus.log import EntryKind, LogEntry, LogPosition, make_entry, position_after
-from coord.consensus.settings import Recovered
+from coord.core.consensus.configuration import Configuration, EnsembleMember, MemberRole
+from coord.core.consensus.journal import Journal
+from coord.core.consensus.log import EntryKind, LogEntry, LogPosition, make_entry, position_after
+from coord.core.consensus.settings import Recovered
 from tests.simulation.disk import SimulatedDisk
 
 MEMBERS = tuple(EnsembleMember(n, n, MemberRole.VOTER, "peer:1", "client:1") for n in (1, 2, 3))

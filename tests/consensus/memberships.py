@@ -1,8 +1,8 @@
 """Members and quorum systems of several shapes."""
 
-from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
-from coord.consensus.membership import Membership
-from coord.consensus.settings import NodeSettings
+from coord.core.consensus.configuration import Configuration, EnsembleMember, MemberRole
+from coord.core.consensus.membership import Membership
+from coord.core.consensus.settings import NodeSettings
 
 VOTERS = tuple(EnsembleMember(n, 100 + n, MemberRole.VOTER, "p:1", "c:1") for n in range(1, 6))
 MEMBERS = (*VOTERS, EnsembleMember(6, 106, MemberRole.OBSERVER, "p:1", "c:1"))

@@ -4,12 +4,19 @@ import random
 from collections.abc import Container
 from typing import Any, TypeVar
 
-from coord.consensus import messages as m
-from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
-from coord.consensus.epochs import make_epoch
-from coord.consensus.log import ORIGIN, EntryKind, HardState, LogEntry, make_entry, position_after
-from coord.consensus.node import Node
-from coord.consensus.settings import NodeSettings, Recovered
+from coord.core.consensus import messages as m
+from coord.core.consensus.configuration import Configuration, EnsembleMember, MemberRole
+from coord.core.consensus.epochs import make_epoch
+from coord.core.consensus.log import (
+    ORIGIN,
+    EntryKind,
+    HardState,
+    LogEntry,
+    make_entry,
+    position_after,
+)
+from coord.core.consensus.node import Node
+from coord.core.consensus.settings import NodeSettings, Recovered
 from tests.simulation.disk import SimulatedDisk
 
 Sent = TypeVar("Sent")

@@ -5,13 +5,13 @@ import random
 import attrs
 import pytest
 
-from coord.consensus.candidate import CandidateRole
-from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
-from coord.consensus.entry_log import ENTRY_OVERHEAD
-from coord.consensus.epochs import make_epoch
-from coord.consensus.journal import Journal
-from coord.consensus.log import EntryKind, HardState, LogPosition, make_entry
-from coord.consensus.messages import (
+from coord.core.consensus.candidate import CandidateRole
+from coord.core.consensus.configuration import Configuration, EnsembleMember, MemberRole
+from coord.core.consensus.entry_log import ENTRY_OVERHEAD
+from coord.core.consensus.epochs import make_epoch
+from coord.core.consensus.journal import Journal
+from coord.core.consensus.log import EntryKind, HardState, LogPosition, make_entry
+from coord.core.consensus.messages import (
     Fetch,
     History,
     LogPrefix,
@@ -20,9 +20,9 @@ from coord.consensus.messages import (
     TimeoutNow,
     VotersPromise,
 )
-from coord.consensus.node import Node
-from coord.consensus.role import Follow, Lead, NodeState, RoleName
-from coord.consensus.settings import Limits, NodeSettings, Recovered
+from coord.core.consensus.node import Node
+from coord.core.consensus.role import Follow, Lead, NodeState, RoleName
+from coord.core.consensus.settings import Limits, NodeSettings, Recovered
 from tests.consensus.scripted import FIRST, ScriptedNode, entries_after, prefix
 from tests.simulation.disk import SimulatedDisk
 

@@ -5,13 +5,13 @@ from itertools import combinations
 import attrs
 import pytest
 
-from coord.consensus import checks
-from coord.consensus.configuration import (
+from coord.core.consensus import checks
+from coord.core.consensus.configuration import (
     EnsembleMember,
     MemberRole,
 )
-from coord.consensus.membership import Membership
-from coord.consensus.settings import NodeSettings
+from coord.core.consensus.membership import Membership
+from coord.core.consensus.settings import NodeSettings
 from tests.consensus.memberships import MEMBERS, SHAPES, disks, ruled_by
 
 

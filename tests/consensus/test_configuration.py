@@ -3,10 +3,10 @@
 import attrs
 import pytest
 
-from coord.consensus.configuration import Configuration, ensemble_number, has_replaced
-from coord.consensus.membership import Membership
-from coord.consensus.settings import NodeSettings
-from coord.quorums import QuorumError
+from coord.core.consensus.configuration import Configuration, ensemble_number, has_replaced
+from coord.core.consensus.membership import Membership
+from coord.core.consensus.settings import NodeSettings
+from coord.core.quorums import QuorumError
 from tests.consensus.memberships import MEMBERS
 
 

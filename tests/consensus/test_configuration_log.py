@@ -3,12 +3,12 @@
 import attrs
 import pytest
 
-from coord.consensus.configuration import MemberRole
-from coord.consensus.configuration_log import ConfigurationLog
-from coord.consensus.invariants import BrokenInvariant
-from coord.consensus.journal import Journal
-from coord.consensus.log import HardState, LogPosition
-from coord.consensus.settings import Recovered
+from coord.core.consensus.configuration import MemberRole
+from coord.core.consensus.configuration_log import ConfigurationLog
+from coord.core.consensus.invariants import BrokenInvariant
+from coord.core.consensus.journal import Journal
+from coord.core.consensus.log import HardState, LogPosition
+from coord.core.consensus.settings import Recovered
 from tests.consensus.journals import CONFIGURATION, MEMBERS, Bench, chained, with_new_disk
 from tests.simulation.disk import SimulatedDisk
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.consensus import messages as m
-from coord.consensus.effects import Effects
-from coord.virtual.node_driver import NodeDriver
+from coord.core.consensus import messages as m
+from coord.core.consensus.effects import Effects
+from coord.core.virtual.node_driver import NodeDriver
 from tests.consensus.scripted import ENSEMBLE, FIRST, ScriptedNode, entries_after, prefix
 
 

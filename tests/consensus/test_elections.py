@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.consensus.messages import Prepare
-from coord.consensus.node import NotLeading
+from coord.core.consensus.messages import Prepare
+from coord.core.consensus.node import NotLeading
 from tests.simulation.ensemble import SimulatedEnsemble
 from tests.simulation.plan import Faults
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.consensus.effects import InstalledSnapshot
-from coord.consensus.log import position_after
+from coord.core.consensus.effects import InstalledSnapshot
+from coord.core.consensus.log import position_after
 from tests.consensus.journals import CONFIGURATION, Bench, chained
 
 

@@ -6,7 +6,7 @@ An episode is a series of steps that ends where it began, such as a link that br
 from collections.abc import Callable, Mapping
 from types import SimpleNamespace
 
-from coord.consensus.node import Node
+from coord.core.consensus.node import Node
 from tests.consensus.clockwork import Clockwork
 from tests.consensus.damaged_logs import damage
 from tests.simulation.ensemble import SimulatedEnsemble

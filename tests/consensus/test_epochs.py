@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.consensus.epochs import REPLICA_MAX, epoch_above, make_epoch, owner_of
+from coord.core.consensus.epochs import REPLICA_MAX, epoch_above, make_epoch, owner_of
 
 REPLICAS = st.integers(1, REPLICA_MAX)
 

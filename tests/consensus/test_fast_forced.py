@@ -3,9 +3,9 @@
 import attrs
 import pytest
 
-from coord.consensus import messages as m
-from coord.consensus.epochs import make_epoch
-from coord.consensus.fast_forced import Word, promised_words
+from coord.core.consensus import messages as m
+from coord.core.consensus.epochs import make_epoch
+from coord.core.consensus.fast_forced import Word, promised_words
 from tests.consensus.scripted import FIRST, ScriptedNode, entries_after, voter
 
 LATER = make_epoch(5, 3)

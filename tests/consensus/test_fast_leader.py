@@ -5,10 +5,10 @@ A *window* is a period in which the voters commit by voting, without a proposal 
 
 import pytest
 
-from coord.consensus import messages as m
-from coord.consensus.epochs import make_epoch
-from coord.consensus.fast_leader import STEADY
-from coord.consensus.settings import Limits
+from coord.core.consensus import messages as m
+from coord.core.consensus.epochs import make_epoch
+from coord.core.consensus.fast_leader import STEADY
+from coord.core.consensus.settings import Limits
 from tests.consensus.scripted import ENSEMBLE, FIRST, ScriptedNode, entries_after, prefix
 from tests.consensus.transcript import Ensemble
 

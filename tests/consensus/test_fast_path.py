@@ -10,13 +10,13 @@ from pathlib import Path
 import attrs
 import pytest
 
-from coord.consensus import messages as m
-from coord.consensus.configuration import EnsembleMember, MemberRole
-from coord.consensus.epochs import epoch_above
-from coord.consensus.fast_forced import Word, forced_entries
-from coord.consensus.log import ORIGIN, EntryKind, make_entry, position_after
-from coord.consensus.membership import Electorate
-from coord.consensus.messages import LogPrefix, Message
+from coord.core.consensus import messages as m
+from coord.core.consensus.configuration import EnsembleMember, MemberRole
+from coord.core.consensus.epochs import epoch_above
+from coord.core.consensus.fast_forced import Word, forced_entries
+from coord.core.consensus.log import ORIGIN, EntryKind, make_entry, position_after
+from coord.core.consensus.membership import Electorate
+from coord.core.consensus.messages import LogPrefix, Message
 from tests.consensus.clockwork import DELAY_MS, Clockwork
 from tests.exploration.window_faults import with_fault
 
@@ -371,7 +371,7 @@ def fast_path_calls(quorums: str) -> set[str]:
             assert leader.applied > applied
     finally:
         sys.setprofile(tracer)
-    return {name for name in called if Path(name).match("coord/consensus/fast_*.py")}
+    return {name for name in called if Path(name).match("coord/core/consensus/fast_*.py")}
 
 
 def test_without_fast_quorums_no_code_of_the_fast_path_runs() -> None:

@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.consensus import messages as m
-from coord.consensus.effects import InstalledSnapshot
-from coord.consensus.fast_voter import SILENCE, VOTES_BYTES_MAX, VOTES_MAX
+from coord.core.consensus import messages as m
+from coord.core.consensus.effects import InstalledSnapshot
+from coord.core.consensus.fast_voter import SILENCE, VOTES_BYTES_MAX, VOTES_MAX
 from tests.consensus.scripted import (
     FIRST,
     ScriptedNode,

@@ -1,8 +1,8 @@
 """A replica's votes on its disk, across writes, restarts, snapshots and epochs."""
 
-from coord.consensus import messages as m
-from coord.consensus.effects import InstalledSnapshot
-from coord.consensus.epochs import make_epoch
+from coord.core.consensus import messages as m
+from coord.core.consensus.effects import InstalledSnapshot
+from coord.core.consensus.epochs import make_epoch
 from tests.consensus.scripted import ENSEMBLE, FIRST, entries_after, open_window, prefix, voter
 
 LATER = make_epoch(5, 3)

@@ -2,11 +2,11 @@
 
 import pytest
 
-from coord.consensus import messages as m
-from coord.consensus.effects import InstalledSnapshot
-from coord.consensus.epochs import make_epoch, owner_of
-from coord.consensus.role import RoleName
-from coord.consensus.settings import Limits
+from coord.core.consensus import messages as m
+from coord.core.consensus.effects import InstalledSnapshot
+from coord.core.consensus.epochs import make_epoch, owner_of
+from coord.core.consensus.role import RoleName
+from coord.core.consensus.settings import Limits
 from tests.consensus.scripted import ENSEMBLE, FIRST, ScriptedNode, entries_after, prefix
 
 LATER = make_epoch(5, 3)

@@ -5,8 +5,8 @@ import random
 import attrs
 import pytest
 
-from coord.consensus.history import PartialHistory, whole_run
-from coord.consensus.messages import LogPrefix
+from coord.core.consensus.history import PartialHistory, whole_run
+from coord.core.consensus.messages import LogPrefix
 from tests.storage.samples import history
 
 HISTORY = history(20)

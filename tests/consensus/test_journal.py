@@ -5,10 +5,10 @@ import random
 import attrs
 import pytest
 
-from coord.consensus.effects import InstalledSnapshot
-from coord.consensus.invariants import BrokenInvariant
-from coord.consensus.journal import Journal
-from coord.consensus.log import (
+from coord.core.consensus.effects import InstalledSnapshot
+from coord.core.consensus.invariants import BrokenInvariant
+from coord.core.consensus.journal import Journal
+from coord.core.consensus.log import (
     ORIGIN,
     EntryKind,
     HardState,
@@ -16,7 +16,7 @@ from coord.consensus.log import (
     LogPosition,
     position_after,
 )
-from coord.consensus.settings import Recovered
+from coord.core.consensus.settings import Recovered
 from tests.consensus.journals import CONFIGURATION, Bench, chained, with_new_disk
 
 

@@ -3,13 +3,13 @@
 import attrs
 import pytest
 
-from coord.consensus import messages as m
-from coord.consensus.effects import InstalledSnapshot
-from coord.consensus.epochs import make_epoch
-from coord.consensus.leader import ChangeRefusedError
-from coord.consensus.log import EntryKind
-from coord.consensus.replication import Progress
-from coord.consensus.settings import Limits
+from coord.core.consensus import messages as m
+from coord.core.consensus.effects import InstalledSnapshot
+from coord.core.consensus.epochs import make_epoch
+from coord.core.consensus.leader import ChangeRefusedError
+from coord.core.consensus.log import EntryKind
+from coord.core.consensus.replication import Progress
+from coord.core.consensus.settings import Limits
 from tests.consensus.scripted import ENSEMBLE, FIRST, ScriptedNode, prefix, propose
 
 

@@ -5,11 +5,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.consensus import checks
-from coord.consensus.configuration import Configuration
-from coord.consensus.configuration_log import leaving
-from coord.consensus.membership import Membership
-from coord.consensus.settings import NodeSettings
+from coord.core.consensus import checks
+from coord.core.consensus.configuration import Configuration
+from coord.core.consensus.configuration_log import leaving
+from coord.core.consensus.membership import Membership
+from coord.core.consensus.settings import NodeSettings
 from tests.consensus.memberships import MEMBERS, SHAPES, disks, ruled_by
 
 

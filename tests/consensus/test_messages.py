@@ -4,9 +4,9 @@ import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from coord import jute
-from coord.consensus import messages
-from coord.consensus.messages import MESSAGES
+from coord.base import jute
+from coord.core.consensus import messages
+from coord.core.consensus.messages import MESSAGES
 from tests.consensus.drawn import built
 
 

@@ -3,12 +3,12 @@
 import attrs
 import pytest
 
-from coord.consensus import messages as m
-from coord.consensus.effects import InstalledSnapshot
-from coord.consensus.epochs import epoch_above, make_epoch
-from coord.consensus.log import EntryKind, make_entry, position_after
-from coord.consensus.node import NotLeading
-from coord.consensus.role import RoleName
+from coord.core.consensus import messages as m
+from coord.core.consensus.effects import InstalledSnapshot
+from coord.core.consensus.epochs import epoch_above, make_epoch
+from coord.core.consensus.log import EntryKind, make_entry, position_after
+from coord.core.consensus.node import NotLeading
+from coord.core.consensus.role import RoleName
 from tests.consensus.scripted import ENSEMBLE, FIRST, ScriptedNode, entries_after, prefix
 
 LATER = make_epoch(5, 3)

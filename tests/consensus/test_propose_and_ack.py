@@ -4,11 +4,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord import jute
-from coord.consensus import messages
-from coord.consensus.log import LogEntry
-from coord.consensus.messages import MESSAGES, Ack, Commit, LogPrefix, Propose
-from coord.consensus.propose_and_ack import decode_steady, encode_steady
+from coord.base import jute
+from coord.core.consensus import messages
+from coord.core.consensus.log import LogEntry
+from coord.core.consensus.messages import MESSAGES, Ack, Commit, LogPrefix, Propose
+from coord.core.consensus.propose_and_ack import decode_steady, encode_steady
 from tests.consensus.drawn import built
 
 

@@ -4,11 +4,11 @@ import random
 
 import pytest
 
-from coord.consensus.node import Backlogged
-from coord.consensus.role import RoleName
-from coord.consensus.settings import Limits
-from coord.quorums.planning import look_ahead
-from coord.status.quorums import majority_lag
+from coord.core.consensus.node import Backlogged
+from coord.core.consensus.role import RoleName
+from coord.core.consensus.settings import Limits
+from coord.core.quorums.planning import look_ahead
+from coord.core.status.quorums import majority_lag
 from tests.simulation.ensemble import SimulatedEnsemble
 from tests.simulation.plan import Faults, draw_quorums
 

@@ -4,9 +4,9 @@ from contextlib import nullcontext
 
 import pytest
 
-from coord.consensus.configuration import Configuration
-from coord.consensus.leader import ChangeRefusedError
-from coord.consensus.log import EntryKind
+from coord.core.consensus.configuration import Configuration
+from coord.core.consensus.leader import ChangeRefusedError
+from coord.core.consensus.log import EntryKind
 from tests.simulation.bank.changes import elections_by_the_new_quorums
 from tests.simulation.ensemble import SimulatedEnsemble
 from tests.simulation.invariants import Violation

@@ -4,11 +4,11 @@ import random
 
 import pytest
 
-from coord.consensus.log import position_after
-from coord.consensus.messages import FoundEntries, LogPrefix, Lost
-from coord.consensus.repair import LogRepair
-from coord.consensus.role import NodeState
-from coord.consensus.settings import NodeSettings
+from coord.core.consensus.log import position_after
+from coord.core.consensus.messages import FoundEntries, LogPrefix, Lost
+from coord.core.consensus.repair import LogRepair
+from coord.core.consensus.role import NodeState
+from coord.core.consensus.settings import NodeSettings
 from tests.consensus.damaged_logs import damage
 from tests.consensus.journals import CONFIGURATION, Bench, chained
 from tests.consensus.scripted import prefix

@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.consensus import messages as m
-from coord.consensus.replication import Progress
-from coord.consensus.role import Flow
+from coord.core.consensus import messages as m
+from coord.core.consensus.replication import Progress
+from coord.core.consensus.role import Flow
 from tests.consensus.scripted import FIRST, ScriptedNode, propose
 
 

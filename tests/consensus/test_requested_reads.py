@@ -6,8 +6,8 @@ The follower's request itself can prove that the leader still leads.
 import attrs
 import pytest
 
-from coord.consensus import messages as m
-from coord.consensus.epochs import make_epoch
+from coord.core.consensus import messages as m
+from coord.core.consensus.epochs import make_epoch
 from tests.consensus.scripted import ENSEMBLE, FIRST, ScriptedNode, propose
 
 

@@ -1,4 +1,4 @@
-"""Each numbered rule of `coord/consensus` is cited by a test that checks it.
+"""Each numbered rule of `coord/core/consensus` is cited by a test that checks it.
 
 A test cites with `@pytest.mark.rule("L3")`. A rule without a letter has its module's name: "log 4".
 """
@@ -12,7 +12,7 @@ ROOT = Path(__file__).parents[2]
 def stated_rules() -> set[str]:
     return {
         f"{letter}{number}" if letter else f"{path.stem} {number}"
-        for path in (ROOT / "coord/consensus").glob("*.py")
+        for path in (ROOT / "coord/core/consensus").glob("*.py")
         for letter, number in re.findall(r"(?m)^([A-Z]?)(\d+)\. ", path.read_text("utf-8"))
     }
 

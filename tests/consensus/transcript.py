@@ -18,15 +18,15 @@ from pathlib import Path
 
 import attrs
 
-from coord.consensus import messages as m
-from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
-from coord.consensus.effects import Persist
-from coord.consensus.epochs import owner_of
-from coord.consensus.log import EntryKind, LogEntry
-from coord.consensus.node import Node
-from coord.consensus.settings import NodeSettings, Recovered
-from coord.virtual.disk import MemoryDisk
-from coord.virtual.node_driver import NodeDriver
+from coord.core.consensus import messages as m
+from coord.core.consensus.configuration import Configuration, EnsembleMember, MemberRole
+from coord.core.consensus.effects import Persist
+from coord.core.consensus.epochs import owner_of
+from coord.core.consensus.log import EntryKind, LogEntry
+from coord.core.consensus.node import Node
+from coord.core.consensus.settings import NodeSettings, Recovered
+from coord.core.virtual.disk import MemoryDisk
+from coord.core.virtual.node_driver import NodeDriver
 
 TRANSCRIPTS = sorted(Path(__file__).with_name("transcripts").glob("*.txt"))
 

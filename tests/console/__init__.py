@@ -1,1 +1,1 @@
-"""Tests of `coord.console`: the web console's answers, on replicas in memory."""
+"""Tests of `coord.core.console`: the web console's answers, on replicas in memory."""

@@ -1,7 +1,7 @@
 """Helpers that return the console's ensemble view, for replicas in memory."""
 
-from coord.console.ensemble import OtherReplicas
-from coord.status.status import ServerFacts, Status
+from coord.core.console.ensemble import OtherReplicas
+from coord.core.status.status import ServerFacts, Status
 from tests.console.visitors import Visitor, console
 from tests.status.rows import report, row_of
 

@@ -1,7 +1,7 @@
 """A helper that builds lock queues on a replica in memory, whose time the tests control."""
 
-from coord.wire.opcodes import OpCode
-from coord.wire.requests import DeleteRequest
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.requests import DeleteRequest
 from tests.console.visitors import Visitor, console
 from tests.replica.ensemble import ServedEnsemble
 

@@ -2,10 +2,10 @@
 
 from base64 import b64decode
 
-from coord import jute
-from coord.state.passwords import SALT_BYTES, proof_of, salted
-from coord.wire.numbers import OpCode, UserAction
-from coord.wire.requests import ChangeUserReply, ChangeUserRequest
+from coord.base import jute
+from coord.base.wire.numbers import OpCode, UserAction
+from coord.base.wire.requests import ChangeUserReply, ChangeUserRequest
+from coord.core.state.passwords import SALT_BYTES, proof_of, salted
 from tests.console.queues import WRITER, QueueStage
 from tests.console.visitors import Visitor
 from tests.replica.ensemble import superuser

@@ -3,12 +3,12 @@
 import attrs
 import pytest
 
-from coord.config import ConfigError, structure
-from coord.console import editing
-from coord.console.answers import NotShownError
-from coord.console.editing import EditingRules, revision_of_all, subtree
-from coord.state.passwords import digest_id
-from coord.status.admin_pages import AdminRequest
+from coord.core.console import editing
+from coord.core.console.answers import NotShownError
+from coord.core.console.editing import EditingRules, revision_of_all, subtree
+from coord.core.state.passwords import digest_id
+from coord.core.status.admin_pages import AdminRequest
+from coord.server.config import ConfigError, structure
 from tests.console.queues import QueueStage
 
 ANN = f"digest:{digest_id(b'ann:secret')}"

@@ -4,10 +4,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.console.ensemble import OtherReplicas, without
-from coord.console.timeline import ReplicaTimeline
-from coord.quorums import parse
-from coord.status.event_log import EventLog
+from coord.core.console.ensemble import OtherReplicas, without
+from coord.core.console.timeline import ReplicaTimeline
+from coord.core.quorums import parse
+from coord.core.status.event_log import EventLog
 from tests.console.ensemble_view import row, shown_at
 from tests.console.samples import sampled
 from tests.console.visitors import Visitor, console

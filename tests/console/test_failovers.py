@@ -2,11 +2,11 @@
 
 import pytest
 
-from coord.console.failovers import COPIES_MAX
-from coord.failover.rules.state import Election, Health, Phase, Report
-from coord.failover.znodes import STATE, encoded, member
-from coord.wire.opcodes import OpCode
-from coord.wire.requests import SetAclRequest
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.requests import SetAclRequest
+from coord.core.console.failovers import COPIES_MAX
+from coord.programs.failover.rules.state import Election, Health, Phase, Report
+from coord.programs.failover.znodes import STATE, encoded, member
 from tests.console.queues import READER, QueueStage
 from tests.console.teams import TwoTeams
 from tests.console.visitors import BOBS

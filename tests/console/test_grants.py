@@ -5,13 +5,13 @@ A grant is a user's right to read or write a subtree.
 
 import pytest
 
-from coord.console import search, sessions
-from coord.console.editing import EditingRules, missing
-from coord.state.passwords import digest_id
-from coord.state.record import OPEN_ACL
-from coord.wire.numbers import OpCode, UserAction
-from coord.wire.records import Acl, Id
-from coord.wire.requests import CreateRequest
+from coord.base.wire.numbers import OpCode, UserAction
+from coord.base.wire.records import Acl, Id
+from coord.base.wire.requests import CreateRequest
+from coord.core.console import search, sessions
+from coord.core.console.editing import EditingRules, missing
+from coord.core.state.passwords import digest_id
+from coord.core.state.record import OPEN_ACL
 from tests.console.queues import HEX, QueueStage
 from tests.console.teams import SUPER, TwoTeams, children, data
 from tests.console.visitors import Visitor

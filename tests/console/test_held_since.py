@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.console import contenders, held_since
-from coord.console.held_since import HoldDates
-from coord.operations.machine import StateMachine
+from coord.core.console import contenders, held_since
+from coord.core.console.held_since import HoldDates
+from coord.core.operations.machine import StateMachine
 from tests.console.queues import READER, UPGRADE, UUID, WRITER, QueueStage
 from tests.console.visitors import Visitor, console
 from tests.replica.ensemble import ServedEnsemble

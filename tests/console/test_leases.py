@@ -8,9 +8,9 @@ from datetime import UTC, datetime
 
 import pytest
 
-from coord.console import search
-from coord.wire.opcodes import OpCode
-from coord.wire.requests import SetAclRequest
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.requests import SetAclRequest
+from coord.core.console import search
 from tests.console.queues import HEX, QueueStage
 from tests.console.visitors import BOBS
 

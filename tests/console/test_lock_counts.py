@@ -11,8 +11,8 @@ def stage():
 
 
 def test_all_queues_are_counted_and_the_most_contended_are_described_first(stage, monkeypatch):
-    monkeypatch.setattr("coord.console.locks.QUEUES_MAX", 3)
-    monkeypatch.setattr("coord.console.locks.NAMES_AT_ONCE", 2)
+    monkeypatch.setattr("coord.core.console.locks.QUEUES_MAX", 3)
+    monkeypatch.setattr("coord.core.console.locks.NAMES_AT_ONCE", 2)
     queues = {"a": [WRITER], "b": [READER] * 2, "c": [WRITER], "e": [f"{UUID}-latch-"]}
     for name, joined in (queues | {"y": [WRITER] * 2, "z": [READER, WRITER, READER]}).items():
         stage.create(f"/q/{name}")
@@ -54,8 +54,8 @@ def on_all_pages(stage):
 
 @pytest.fixture(params=[3, 2000], ids=["long", "short"])
 def small_pages(request, monkeypatch):
-    monkeypatch.setattr("coord.console.contenders.HEAD_NAMES", request.param)
-    monkeypatch.setattr("coord.console.paging.ROWS_ALONE", 2)
+    monkeypatch.setattr("coord.core.console.contenders.HEAD_NAMES", request.param)
+    monkeypatch.setattr("coord.core.console.paging.ROWS_ALONE", 2)
 
 
 @pytest.mark.usefixtures("small_pages")

@@ -2,12 +2,12 @@
 
 import pytest
 
-from coord.console import contenders
-from coord.operations.machine import StateMachine
-from coord.status.admin_pages import AdminRequest
-from coord.wire.opcodes import OpCode
-from coord.wire.requests import CreateRequest, IntroduceRequest, SetAclRequest
-from coord.wire.reservations import Act, ChangeReservationRequest, ReserveRequest
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.requests import CreateRequest, IntroduceRequest, SetAclRequest
+from coord.base.wire.reservations import Act, ChangeReservationRequest, ReserveRequest
+from coord.core.console import contenders
+from coord.core.operations.machine import StateMachine
+from coord.core.status.admin_pages import AdminRequest
 from tests.console.queues import HEX, READER, UUID, WRITER, QueueStage
 from tests.console.steps import ended
 from tests.console.visitors import BOBS
@@ -166,7 +166,7 @@ def test_a_lock_holder_is_shown_with_the_host_and_pid_that_its_client_reported(s
 def test_reservations_are_shown_as_a_lock_with_a_ttl_and_are_not_listed_as_sessions(
     stage, monkeypatch
 ):
-    monkeypatch.setattr("coord.state.sessions.OWNERS_AT_ONCE", 2)
+    monkeypatch.setattr("coord.core.state.sessions.OWNERS_AT_ONCE", 2)
     for key in (b"a", b"b", b"c"):
         stage.client.send(OpCode.RESERVE, ReserveRequest("/q", key, OPEN, key, 60_000, 30_000))
     stage.wait(10)

@@ -5,14 +5,14 @@ import json
 import attrs
 import pytest
 
-from coord.console.clients import Whereabouts
-from coord.console.ensemble import OtherReplicas
-from coord.console.pages import FILES
-from coord.replica.driver_interface import ClientLimits
-from coord.status.admin_pages import AdminRequest
-from coord.wire.opcodes import OpCode
-from coord.wire.records import Acl, Id
-from coord.wire.requests import CreateRequest, DeleteRequest
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.records import Acl, Id
+from coord.base.wire.requests import CreateRequest, DeleteRequest
+from coord.core.console.clients import Whereabouts
+from coord.core.console.ensemble import OtherReplicas
+from coord.core.console.pages import FILES
+from coord.core.replica.driver_interface import ClientLimits
+from coord.core.status.admin_pages import AdminRequest
 from tests.console.steps import ended
 from tests.console.visitors import Visitor, console, three, whole
 from tests.replica.ensemble import ServedEnsemble
@@ -67,7 +67,7 @@ def test_missing_znodes_bad_queries_and_foreign_paths_are_refused(anybody):
 def test_a_search_finds_names_in_any_case_and_goes_on_where_it_ended(anybody, monkeypatch):
     assert anybody.told("search", path="/a", text="nEEDLE")["found"] == ["/a/deep/Needle"]
     assert anybody.told("search", path="/locks", text="needle")["found"] == []
-    monkeypatch.setattr("coord.console.search.LOOKED_AT_MAX", 1)
+    monkeypatch.setattr("coord.core.console.search.LOOKED_AT_MAX", 1)
     found, after = [], ""
     while True:
         told = anybody.told("search", path="/a", text="", after=after)
@@ -120,7 +120,7 @@ def test_a_search_does_not_enter_what_is_closed_or_deleted_meanwhile(monkeypatch
     )
     client.create("/t/closed/hidden")
     ensemble.run(20)
-    monkeypatch.setattr("coord.console.search.ZNODES_AT_ONCE", 1)
+    monkeypatch.setattr("coord.core.console.search.ZNODES_AT_ONCE", 1)
     steps = console(ensemble, 1).page(AdminRequest("/console/search", "path=/t"))
     next(steps)
     client.send(OpCode.DELETE, DeleteRequest("/t/b", -1))

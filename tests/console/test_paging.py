@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from coord.console.paging import Pager
+from coord.core.console.paging import Pager
 from tests.console.steps import ended
 
 pytestmark = pytest.mark.short
@@ -28,7 +28,7 @@ def walk(keys, after, direction):
 
 @pytest.mark.parametrize("count", range(11))
 def test_next_reaches_each_key_once_and_previous_returns_the_same_way(count, monkeypatch):
-    monkeypatch.setattr("coord.console.paging.KEYS_AT_ONCE", 2)
+    monkeypatch.setattr("coord.core.console.paging.KEYS_AT_ONCE", 2)
     keys = [b"%02d" % number for number in range(count)]
     pages = walk(keys, "", "next")
     assert [key for each in pages for key in each] == keys

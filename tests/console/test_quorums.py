@@ -2,8 +2,8 @@
 
 from types import SimpleNamespace
 
-from coord.console.ensemble import QUORUMS_SHOWN, smallest_quorums, without
-from coord.quorums import parse
+from coord.core.console.ensemble import QUORUMS_SHOWN, smallest_quorums, without
+from coord.core.quorums import parse
 
 
 def test_quorums_that_are_not_shown_are_counted():

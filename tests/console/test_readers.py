@@ -8,12 +8,12 @@ import json
 import attrs
 import pytest
 
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.requests import CreateRequest
 from coord.client import Stat, Znode
 from coord.client._settings.readers import ReaderReport
 from coord.client._settings.releases import Release, release_of
 from coord.client._znodes.exactly_once import PREFIX
-from coord.wire.opcodes import OpCode
-from coord.wire.requests import CreateRequest
 from tests.console.visitors import BOBS, Visitor, console
 from tests.replica.ensemble import ServedEnsemble
 
@@ -71,7 +71,7 @@ def test_a_user_gets_no_digest_of_what_it_may_not_read(ensemble):
 
 @pytest.mark.parametrize("limit", ["SLICE_NAMES", "HASHED_BYTES_MAX"])
 def test_a_large_subtree_is_not_hashed(ensemble, monkeypatch, limit):
-    monkeypatch.setattr(f"coord.console.readers.{limit}", 3)
+    monkeypatch.setattr(f"coord.core.console.readers.{limit}", 3)
     assert listed(ensemble)["release"] is None
 
 

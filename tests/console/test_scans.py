@@ -2,10 +2,10 @@
 
 import pytest
 
-from coord.console import scans
-from coord.console.scans import ReusedScan, scan
-from coord.wire.opcodes import OpCode
-from coord.wire.requests import CreateRequest
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.requests import CreateRequest
+from coord.core.console import scans
+from coord.core.console.scans import ReusedScan, scan
 from tests.console.queues import WRITER, QueueStage
 from tests.console.steps import ended
 from tests.console.visitors import BOBS, Visitor
@@ -72,7 +72,7 @@ def test_viewers_with_other_rights_share_no_answer(monkeypatch):
 
 def test_a_long_queue_is_read_again_once_it_has_changed(monkeypatch):
     monkeypatch.setattr(scans, "SHARED_FROM", 1)
-    monkeypatch.setattr("coord.console.lock_counts.LONG_QUEUE", 1)
+    monkeypatch.setattr("coord.core.console.lock_counts.LONG_QUEUE", 1)
     stage = QueueStage()
     first, second = stage.join(), stage.join()
     assert stage.queue()["contenders"][0]["path"] == first

@@ -4,10 +4,10 @@ import random
 
 import pytest
 
-from coord.console import search
-from coord.status.admin_pages import AdminRequest
-from coord.wire.opcodes import OpCode
-from coord.wire.requests import CreateRequest
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.requests import CreateRequest
+from coord.core.console import search
+from coord.core.status.admin_pages import AdminRequest
 from tests.console.visitors import BOBS, Visitor, console
 from tests.replica.ensemble import ServedEnsemble
 

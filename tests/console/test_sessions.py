@@ -2,12 +2,12 @@
 
 import pytest
 
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.requests import CreateRequest, IntroduceRequest
 from coord.client._locks.queue.layouts import LOCKS
-from coord.console.answers import in_hex
-from coord.state.sessions import LOCAL_IDS
-from coord.status.admin_pages import AdminRequest
-from coord.wire.opcodes import OpCode
-from coord.wire.requests import CreateRequest, IntroduceRequest
+from coord.core.console.answers import in_hex
+from coord.core.state.sessions import LOCAL_IDS
+from coord.core.status.admin_pages import AdminRequest
 from tests.console.queues import HEX, WRITER, QueueStage
 from tests.console.steps import ended
 from tests.console.teams import SUPER, TwoTeams
@@ -24,8 +24,8 @@ def listed(visitor, **query):
 
 
 def test_the_pages_reach_each_session_and_each_of_its_znodes(monkeypatch):
-    monkeypatch.setattr("coord.console.sessions.ROWS_ALONE", 2)
-    monkeypatch.setattr("coord.console.paging.ROWS_AMONG_OTHERS", 1)
+    monkeypatch.setattr("coord.core.console.sessions.ROWS_ALONE", 2)
+    monkeypatch.setattr("coord.core.console.paging.ROWS_AMONG_OTHERS", 1)
     ensemble = ServedEnsemble.led(1)
     visitor = Visitor(console(ensemble, 1))
     for number in range(3):
@@ -117,7 +117,7 @@ def test_a_hold_is_shown_once_whatever_its_aliases_and_a_wait_as_a_wait():
 
 
 def test_a_session_that_ends_while_it_is_listed_has_no_timeout(monkeypatch):
-    monkeypatch.setattr("coord.console.scans.NAMES_AT_ONCE", 1)
+    monkeypatch.setattr("coord.core.console.scans.NAMES_AT_ONCE", 1)
     ensemble = ServedEnsemble.led(1)
     client = ensemble.client(1)
     steps = console(ensemble, 1).page(AdminRequest("/console/sessions"))
@@ -128,7 +128,7 @@ def test_a_session_that_ends_while_it_is_listed_has_no_timeout(monkeypatch):
 
 
 def test_the_slices_of_a_large_session_are_joined(monkeypatch):
-    monkeypatch.setattr("coord.console.scans.NAMES_AT_ONCE", 1)
+    monkeypatch.setattr("coord.core.console.scans.NAMES_AT_ONCE", 1)
     stage = QueueStage()
     for path in ("/b", "/a"):
         stage.create(path, flags=1)

@@ -1,4 +1,4 @@
-"""`python -m coord.console.site`: where it finds Pyodide, and what it writes."""
+"""`python -m coord.core.console.site`: where it finds Pyodide, and what it writes."""
 
 import json
 import os
@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from coord.console.site import PYODIDE, VERSION
+from coord.core.console.site import PYODIDE, VERSION
 
 
 def package(folder, version=VERSION):
@@ -19,9 +19,9 @@ def package(folder, version=VERSION):
 
 
 def site(folder, *arguments):
-    """Run `python -m coord.console.site` in `folder`, with only `folder`/bin on the PATH."""
+    """Run `python -m coord.core.console.site` in `folder`, with only `folder`/bin on the PATH."""
     env = os.environ | {"PATH": str(folder / "bin"), "NODE_PATH": ""}
-    command = [sys.executable, "-m", "coord.console.site", "out", *arguments]
+    command = [sys.executable, "-m", "coord.core.console.site", "out", *arguments]
     return subprocess.run(command, cwd=folder, env=env, capture_output=True, text=True, timeout=60)
 
 
@@ -36,7 +36,7 @@ def test_the_archive_is_enough_to_run_a_story_and_licences_go_along(tmp_path):
     assert [site(tmp_path).returncode for _again in range(2)] == [0, 0]
     program = (
         "import sys, random; sys.path.insert(0, 'out/python.zip')\n"
-        "from coord.console.simulator.runs import Simulator\n"
+        "from coord.core.console.simulator.runs import Simulator\n"
         "list(Simulator(lambda seed: random.Random(seed).randint).answer({'story': 'two-writes'}))"
     )
     subprocess.run([sys.executable, "-I", "-S", "-c", program], cwd=tmp_path, check=True)

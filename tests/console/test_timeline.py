@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.console import timeline
-from coord.console.timeline import ReplicaTimeline
+from coord.core.console import timeline
+from coord.core.console.timeline import ReplicaTimeline
 from tests.console.samples import sampled
 from tests.replica.ensemble import ServedEnsemble
 

@@ -5,11 +5,11 @@ from base64 import b64decode
 import attrs
 import pytest
 
-from coord.state.permissions import digest_id
-from coord.status.admin_pages import AdminRequest
-from coord.wire.opcodes import OpCode
-from coord.wire.records import Acl, Id
-from coord.wire.requests import CreateRequest
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.records import Acl, Id
+from coord.base.wire.requests import CreateRequest
+from coord.core.state.permissions import digest_id
+from coord.core.status.admin_pages import AdminRequest
 from tests.console.visitors import BOBS, Visitor, console, three
 from tests.replica.ensemble import ServedEnsemble
 
@@ -42,7 +42,7 @@ def test_a_znode_is_shown_with_its_nearest_siblings(anybody, monkeypatch):
         return before, after, told["more"]
 
     assert siblings("/a/deep") == (["<script>"], ["secret"], 0)
-    monkeypatch.setattr("coord.console.tree.SIBLINGS_SHOWN", 1)
+    monkeypatch.setattr("coord.core.console.tree.SIBLINGS_SHOWN", 1)
     assert siblings("/a") == ([], ["locks"], 1)
     assert anybody.told("znode", path="/")["siblings"] is None
 
@@ -58,8 +58,8 @@ def test_siblings_are_named_only_to_a_user_who_may_list_the_parent():
 
 
 def test_data_is_cut_off_except_for_the_editor_and_children_come_in_pages(anybody, monkeypatch):
-    monkeypatch.setattr("coord.console.tree.DATA_SHOWN", 2)
-    monkeypatch.setattr("coord.console.tree.CHILDREN_SHOWN", 2)
+    monkeypatch.setattr("coord.core.console.tree.DATA_SHOWN", 2)
+    monkeypatch.setattr("coord.core.console.tree.CHILDREN_SHOWN", 2)
     first = anybody.told("znode", path="/a")
     second = anybody.told("znode", path="/a", after="<script>", whole="")
     assert (len(b64decode(first["data"])), first["has_more"]) == (2, True)
@@ -118,7 +118,7 @@ def test_only_an_admin_of_a_znode_sees_the_hashes_in_its_acl(permissions, sees_h
 
 def test_the_pages_of_a_wide_znode_reach_each_child_in_order_and_in_steps(monkeypatch):
     for name, value in {"LISTED_AT_ONCE": 7, "CHILDREN_SHOWN": 10, "SLICE_NAMES": 20}.items():
-        monkeypatch.setattr(f"coord.console.tree.{name}", value)
+        monkeypatch.setattr(f"coord.core.console.tree.{name}", value)
     ensemble = ServedEnsemble.led(1)
     client, names = ensemble.client(1), [str(number) for number in range(45)]
     for path in ("/w", *(f"/w/{name}" for name in names)):

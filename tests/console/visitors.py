@@ -6,15 +6,15 @@ from urllib.parse import urlencode
 
 import pytest
 
-from coord.console.editing import EditingRules
-from coord.console.ensemble import OtherReplicas
-from coord.console.pages import Console
-from coord.state.permissions import digest_id
-from coord.status.admin_pages import AdminRequest, Page
-from coord.status.status import Status
-from coord.wire.opcodes import OpCode
-from coord.wire.records import Acl, Id
-from coord.wire.requests import CreateRequest
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.records import Acl, Id
+from coord.base.wire.requests import CreateRequest
+from coord.core.console.editing import EditingRules
+from coord.core.console.ensemble import OtherReplicas
+from coord.core.console.pages import Console
+from coord.core.state.permissions import digest_id
+from coord.core.status.admin_pages import AdminRequest, Page
+from coord.core.status.status import Status
 from tests.console.steps import ended
 from tests.replica.ensemble import ServedEnsemble
 

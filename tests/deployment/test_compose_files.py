@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from coord.cli.main import main
-from coord.config import load
+from coord.server.config import load
 from tests.support.commands import coord_here
 
 OUTPUT = Path("coord-ensemble")

@@ -1,1 +1,1 @@
-"""Tests of `coord.driver`, a replica's I/O: its loop, its start and stop, and its warnings."""
+"""Tests of `coord.server.driver`, a replica's I/O: its loop, start, stop and warnings."""

@@ -6,8 +6,8 @@ suppresses repeated warnings, but remembers only the newest ones.
 
 import pytest
 
-from coord.driver.bug_containment import REMEMBERED_MAX, Complaints, Containment
-from coord.storage.errors import DamagedTree
+from coord.server.driver.bug_containment import REMEMBERED_MAX, Complaints, Containment
+from coord.server.storage.errors import DamagedTree
 
 
 def test_only_the_newest_warnings_are_remembered():

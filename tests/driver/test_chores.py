@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.driver.chores import Chores, OneAtATime
+from coord.server.driver.chores import Chores, OneAtATime
 from tests.driver.disk.checkpoints import HeldJobs
 
 

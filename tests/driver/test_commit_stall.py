@@ -6,7 +6,7 @@ from contextlib import ExitStack
 import pytest
 import trio
 
-from coord.driver.commit_stall import BEGINS, CommitStall
+from coord.server.driver.commit_stall import BEGINS, CommitStall
 from tests.replica.ensemble import ServedEnsemble
 from tests.simulation.liveness.story import Story
 

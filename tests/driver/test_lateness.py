@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.driver.lateness import WAIT_MS, Lateness
-from coord.replica.measurements import Measurements
+from coord.core.replica.measurements import Measurements
+from coord.server.driver.lateness import WAIT_MS, Lateness
 
 
 class Process:

@@ -5,9 +5,9 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from coord.driver import lifecycle
-from coord.driver.disk.folder_chores import ADDRESSES
-from coord.driver.lifecycle import HAND_OVER_S, before_a_signal, hand_over
+from coord.server.driver import lifecycle
+from coord.server.driver.disk.folder_chores import ADDRESSES
+from coord.server.driver.lifecycle import HAND_OVER_S, before_a_signal, hand_over
 from tests.backups.restores import config
 from tests.support.commands import run_python
 
@@ -69,8 +69,9 @@ async def test_a_leader_waits_for_a_successor_that_can_come(
 def test_no_class_of_an_election_is_left_to_complete_after_the_warm_up():
     program = """
 import trio
-from coord import frozen, server
-left = lambda: sum(cls.__module__ == "coord.consensus.messages" for cls in frozen.incomplete())
+from coord.base import frozen
+from coord.server import main as server
+left = lambda: sum(cls.__module__ == "coord.core.consensus.messages" for cls in frozen.incomplete())
 before = left()
 trio.run(server.lifecycle.warm_up)
 print(before > 10, left())
@@ -106,7 +107,7 @@ async def test_the_warm_up_does_not_delay_the_start(monkeypatch):
     asked_s = []
     begun = trio.current_time()
     monkeypatch.setattr(
-        "coord.frozen.incomplete", lambda: asked_s.append(trio.current_time()) or ()
+        "coord.base.frozen.incomplete", lambda: asked_s.append(trio.current_time()) or ()
     )
     await lifecycle.warm_up()
     assert asked_s == [pytest.approx(begun + lifecycle.WARM_UP_AFTER_S)]

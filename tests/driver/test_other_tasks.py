@@ -3,7 +3,7 @@
 import trio
 import trio.testing
 
-from coord.driver.other_tasks import watching_other_tasks
+from coord.server.driver.other_tasks import watching_other_tasks
 
 
 async def test_only_other_tasks_are_told_of_when_they_start_or_wake(nursery):

@@ -6,11 +6,11 @@ from typing import Any
 import pytest
 import trio
 
-from coord.driver.chores import Chores
-from coord.driver.lateness import Lateness
-from coord.driver.replica_loop import ReplicaLoop, clock_ms
-from coord.replica.measurements import Measurements
-from coord.replica.rounds_interface import Checkpoints, WritableLog
+from coord.core.replica.measurements import Measurements
+from coord.core.replica.rounds_interface import Checkpoints, WritableLog
+from coord.server.driver.chores import Chores
+from coord.server.driver.lateness import Lateness
+from coord.server.driver.replica_loop import ReplicaLoop, clock_ms
 
 TICK_MS = 25
 
@@ -83,7 +83,7 @@ async def test_a_busy_loop_pauses_more_often_while_another_task_has_work(
     replica.tick_every_ms = tick_ms
     replica.due_ms = 0
     loop = loop_of(replica)
-    monkeypatch.setattr("coord.driver.replica_loop.clock_ms", lambda: replica.rounds)
+    monkeypatch.setattr("coord.server.driver.replica_loop.clock_ms", lambda: replica.rounds)
 
     def wait(seconds):
         lingered.append(seconds)
@@ -142,7 +142,7 @@ def test_requests_are_served_at_the_time_after_the_wait(monkeypatch):
     loop = loop_of(replica)
     times_ms = [1000]
     served_at = []
-    monkeypatch.setattr("coord.driver.replica_loop.clock_ms", lambda: times_ms[-1])
+    monkeypatch.setattr("coord.server.driver.replica_loop.clock_ms", lambda: times_ms[-1])
     loop._poller.wait = lambda _seconds: times_ms.append(8000) or []
     loop._poller.serve = lambda _ready: served_at.append(replica.now_ms)
     loop.round(0.0)
@@ -154,7 +154,7 @@ def test_the_duration_of_a_round_includes_its_work_but_not_its_wait(monkeypatch)
     loop = loop_of(replica)
     waits_ms = []
     monkeypatch.setattr(
-        "coord.driver.replica_loop.clock_ms", lambda: sum(waits_ms) + 7000 * replica.rounds
+        "coord.server.driver.replica_loop.clock_ms", lambda: sum(waits_ms) + 7000 * replica.rounds
     )
     loop._poller.wait = lambda _seconds: waits_ms.append(500) or []
     loop.round(0.0)
@@ -170,7 +170,7 @@ async def test_a_wake_up_is_late_only_after_its_timeout(
 ):
     replica = GatheringReplica()
     times_ms = [0]
-    monkeypatch.setattr("coord.driver.replica_loop.clock_ms", lambda: times_ms[-1])
+    monkeypatch.setattr("coord.server.driver.replica_loop.clock_ms", lambda: times_ms[-1])
     loop = loop_of(replica)
     loop._lateness = Lateness(replica.measurements, lambda: (0, 0))
     replica.due_ms = alarm_ms

@@ -10,13 +10,19 @@ import attrs
 import pytest
 import trio
 
-from coord.config import credentials, structure
-from coord.driver import commit_stall, reporting
-from coord.driver.chores import IDLE_TIMES
-from coord.driver.reporting import LASTING_S, LOOK_EVERY_S, FileComparison, LastingTrouble, Reporter
-from coord.driver.service_manager import ServiceManager
-from coord.replica.messages import MemberAddresses
-from coord.status.event_log import Level, Line
+from coord.core.replica.messages import MemberAddresses
+from coord.core.status.event_log import Level, Line
+from coord.server.config import credentials, structure
+from coord.server.driver import commit_stall, reporting
+from coord.server.driver.chores import IDLE_TIMES
+from coord.server.driver.reporting import (
+    LASTING_S,
+    LOOK_EVERY_S,
+    FileComparison,
+    LastingTrouble,
+    Reporter,
+)
+from coord.server.driver.service_manager import ServiceManager
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.narrow_lines import Burst, NarrowEnsemble
 from tests.support.certificates import LONG_AGO, Authority

@@ -7,11 +7,18 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.driver import resources
-from coord.driver.resources import WORTH_BYTES, DiskSpace, MemoryTrimmer, disk_use, own_bytes, trim
-from coord.host.descriptors import take_descriptors
-from coord.replica.disk_reserve import MIB, DiskReserve
-from coord.storage.storage import Storage
+from coord.base.host.descriptors import take_descriptors
+from coord.core.replica.disk_reserve import MIB, DiskReserve
+from coord.server.driver import resources
+from coord.server.driver.resources import (
+    WORTH_BYTES,
+    DiskSpace,
+    MemoryTrimmer,
+    disk_use,
+    own_bytes,
+    trim,
+)
+from coord.server.storage.storage import Storage
 
 TIB = 1 << 40
 
@@ -161,7 +168,7 @@ def test_the_limit_on_open_files_is_raised_as_far_as_the_system_lets(monkeypatch
     limits = [1024, 1 << 30]
     system = SimpleNamespace(RLIMIT_NOFILE=0, getrlimit=lambda _: limits, setrlimit=set_limit)
     monkeypatch.setattr(resources, "unix", system)
-    monkeypatch.setattr("coord.host.descriptors.unix", resources.unix)
+    monkeypatch.setattr("coord.base.host.descriptors.unix", resources.unix)
     take_descriptors()
     assert (limits, resources.client_descriptors()) == ([taken, 1 << 30], taken - 64)
     limits[0] = 100

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.driver.service_manager import PATIENCE_S, ServiceManager
+from coord.server.driver.service_manager import PATIENCE_S, ServiceManager
 
 PATIENCE = f"EXTEND_TIMEOUT_USEC={PATIENCE_S}000000"
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.driver.lateness import Lateness
-from coord.driver.slow_host import WINDOW_MS, SlowHost
-from coord.replica.measurements import Measurements
+from coord.core.replica.measurements import Measurements
+from coord.server.driver.lateness import Lateness
+from coord.server.driver.slow_host import WINDOW_MS, SlowHost
 
 
 class Host:

@@ -22,8 +22,8 @@ from pathlib import Path
 from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException
 
-from coord.storage.storage import Storage
-from coord.storage.write_ahead import AHEAD
+from coord.server.storage.storage import Storage
+from coord.server.storage.write_ahead import AHEAD
 from tests.storage.flips import flipped
 from tests.storage.samples import flip_bit
 from tests.support.processes import wait_for

@@ -17,8 +17,8 @@ from collections.abc import Sequence
 
 import attrs
 
-from coord.consensus.role import RoleName
-from coord.quorums import QuorumSystem
+from coord.core.consensus.role import RoleName
+from coord.core.quorums import QuorumSystem
 from tests.exploration.replica import ExploredReplica
 
 

@@ -1,7 +1,7 @@
 """The first state of a search: replicas with empty disks, or an ensemble that was just founded."""
 
-from coord.consensus.configuration import EnsembleMember, MemberRole
-from coord.consensus.settings import NodeSettings
+from coord.core.consensus.configuration import EnsembleMember, MemberRole
+from coord.core.consensus.settings import NodeSettings
 from tests.exploration.replica import ExploredReplica
 
 

@@ -14,10 +14,10 @@ from collections.abc import Callable, Iterable
 
 import attrs
 
-from coord.consensus.epochs import epoch_above
-from coord.consensus.invariants import BrokenInvariant
-from coord.consensus.messages import Heartbeat, Prepare
-from coord.consensus.role import RoleName
+from coord.core.consensus.epochs import epoch_above
+from coord.core.consensus.invariants import BrokenInvariant
+from coord.core.consensus.messages import Heartbeat, Prepare
+from coord.core.consensus.role import RoleName
 from tests.exploration.facts import Facts
 from tests.exploration.replica import ExploredReplica
 from tests.exploration.stencil import key_of, number_of, record, restored, stencil

@@ -8,15 +8,15 @@ from collections import Counter
 
 import attrs
 
-from coord.consensus.candidate import CandidateRole
-from coord.consensus.configuration import EnsembleMember
-from coord.consensus.effects import Effects, Persist
-from coord.consensus.log import LogEntry
-from coord.consensus.messages import Message, PreVote, PreVoteReply, Refusal, encode
-from coord.consensus.node import Node
-from coord.consensus.role import RoleName
-from coord.consensus.settings import NodeSettings, Recovered
-from coord.virtual.node_driver import NodeDriver
+from coord.core.consensus.candidate import CandidateRole
+from coord.core.consensus.configuration import EnsembleMember
+from coord.core.consensus.effects import Effects, Persist
+from coord.core.consensus.log import LogEntry
+from coord.core.consensus.messages import Message, PreVote, PreVoteReply, Refusal, encode
+from coord.core.consensus.node import Node
+from coord.core.consensus.role import RoleName
+from coord.core.consensus.settings import NodeSettings, Recovered
+from coord.core.virtual.node_driver import NodeDriver
 from tests.exploration.bounds import NOTHING
 from tests.simulation.disk import SimulatedDisk
 from tests.simulation.invariants import SAID, Invariants, require

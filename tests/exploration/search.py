@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import attrs
 
-from coord.quorums import parse
+from coord.core.quorums import parse
 from tests.exploration.bounds import Bounds, remaining
 from tests.exploration.facts import Facts, broken_rule
 from tests.exploration.founding import founded, started

@@ -11,26 +11,26 @@ import pickle
 from collections.abc import Callable, Hashable
 from typing import Any
 
-from coord.consensus.candidate import CandidateRole
-from coord.consensus.configuration import Configuration
-from coord.consensus.configuration_log import ConfigurationLog
-from coord.consensus.effects import Effects, PendingPersist, Persist
-from coord.consensus.entry_log import EntryLog
-from coord.consensus.fast_leader import WindowKeeper
-from coord.consensus.fast_path import FastPath
-from coord.consensus.fast_voter import Voting
-from coord.consensus.fast_votes import VoteLog
-from coord.consensus.follower import FollowerRole
-from coord.consensus.history import PartialHistory
-from coord.consensus.journal import Journal
-from coord.consensus.leader import LeaderRole
-from coord.consensus.log import HardState, LogEntry, LogPosition, VoteState
-from coord.consensus.membership import Membership
-from coord.consensus.messages import MESSAGES, LogPrefix
-from coord.consensus.node import Node
-from coord.consensus.replication import Flow, Progress, Replication
-from coord.consensus.role import NodeState
-from coord.consensus.settings import Limits, NodeSettings
+from coord.core.consensus.candidate import CandidateRole
+from coord.core.consensus.configuration import Configuration
+from coord.core.consensus.configuration_log import ConfigurationLog
+from coord.core.consensus.effects import Effects, PendingPersist, Persist
+from coord.core.consensus.entry_log import EntryLog
+from coord.core.consensus.fast_leader import WindowKeeper
+from coord.core.consensus.fast_path import FastPath
+from coord.core.consensus.fast_voter import Voting
+from coord.core.consensus.fast_votes import VoteLog
+from coord.core.consensus.follower import FollowerRole
+from coord.core.consensus.history import PartialHistory
+from coord.core.consensus.journal import Journal
+from coord.core.consensus.leader import LeaderRole
+from coord.core.consensus.log import HardState, LogEntry, LogPosition, VoteState
+from coord.core.consensus.membership import Membership
+from coord.core.consensus.messages import MESSAGES, LogPrefix
+from coord.core.consensus.node import Node
+from coord.core.consensus.replication import Flow, Progress, Replication
+from coord.core.consensus.role import NodeState
+from coord.core.consensus.settings import Limits, NodeSettings
 from tests.exploration.bounds import Bounds
 from tests.exploration.replica import ExploredReplica
 from tests.simulation.disk import SimulatedDisk

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from coord.consensus import checks
+from coord.core.consensus import checks
 from tests.simulation.bank import quorums
 from tests.simulation.bank.disks import ack_before_the_sync
 from tests.simulation.disk import SimulatedDisk

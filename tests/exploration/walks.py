@@ -15,13 +15,13 @@ from typing import Any
 
 import attrs
 
-from coord.consensus import messages as m
-from coord.consensus.configuration import MemberRole
-from coord.consensus.leader import ChangeRefusedError
-from coord.consensus.log import LogEntry
-from coord.consensus.messages import Message
-from coord.consensus.settings import NodeSettings
-from coord.quorums.expression import Expression
+from coord.core.consensus import messages as m
+from coord.core.consensus.configuration import MemberRole
+from coord.core.consensus.leader import ChangeRefusedError
+from coord.core.consensus.log import LogEntry
+from coord.core.consensus.messages import Message
+from coord.core.consensus.settings import NodeSettings
+from coord.core.quorums.expression import Expression
 from tests.exploration.founding import settings_of
 from tests.exploration.replica import INVARIANTS, ExploredReplica
 from tests.simulation.invariants import SAID, require

@@ -14,24 +14,24 @@ from typing import Any
 
 import pytest
 
-from coord.consensus.candidate import CandidateRole
-from coord.consensus.fast_forced import forced_entries
-from coord.consensus.fast_leader import WindowKeeper
-from coord.consensus.fast_path import FastPath
-from coord.consensus.fast_voter import Voting
-from coord.consensus.fast_votes import VoteLog
-from coord.consensus.follower import FollowerRole
-from coord.consensus.invariants import BrokenInvariant
-from coord.consensus.log import chain_after
-from coord.consensus.messages import Vote
-from coord.consensus.node import Node
+from coord.core.consensus.candidate import CandidateRole
+from coord.core.consensus.fast_forced import forced_entries
+from coord.core.consensus.fast_leader import WindowKeeper
+from coord.core.consensus.fast_path import FastPath
+from coord.core.consensus.fast_voter import Voting
+from coord.core.consensus.fast_votes import VoteLog
+from coord.core.consensus.follower import FollowerRole
+from coord.core.consensus.invariants import BrokenInvariant
+from coord.core.consensus.log import chain_after
+from coord.core.consensus.messages import Vote
+from coord.core.consensus.node import Node
 from tests.exploration.walks import NO_PROGRESS, SYSTEMS, Walk
 from tests.simulation.invariants import Invariants, Violation
 
 ALL_ABOARD, ALL_ELECT, FOUR = SYSTEMS[:3]
 SILENT = "silent = mask_of(set(electorate.voters) - electorate.among(told))"
 FORCED = "forced = forced_entries(membership.electorates[-1], best.tip, words)"
-RELABELLED = f"""from coord.consensus.log import LogPosition, make_entry, position_after
+RELABELLED = f"""from coord.core.consensus.log import LogPosition, make_entry, position_after
     place, forced = LogPosition(best.tip.index, 0, best.tip.chain), []
     for entry in {FORCED.removeprefix("forced = ")} or ():
         forced.append(make_entry(place, self.epoch, entry.kind, entry.payload))

@@ -4,9 +4,9 @@ from typing import Any
 
 import attrs
 
-from coord.consensus.epochs import owner_of
-from coord.consensus.log import LogEntry
-from coord.consensus.messages import LogPrefix, Message
+from coord.core.consensus.epochs import owner_of
+from coord.core.consensus.log import LogEntry
+from coord.core.consensus.messages import LogPrefix, Message
 
 UNSAID = {"disk_id", "ensemble", "sent_ms", "is_quorate"}
 """The fields that a trace omits, because they say little about a step of the search."""

@@ -10,10 +10,10 @@ from contextlib import suppress
 from itertools import count, groupby, takewhile
 from typing import NamedTuple
 
-from coord.failover.driver import Duty, StepError
-from coord.failover.rules import lineage
-from coord.failover.rules.actions import Cause, Probe
-from coord.failover.rules.lineage import Course, Lineage, Mark, Timeline
+from coord.programs.failover.driver import Duty, StepError
+from coord.programs.failover.rules import lineage
+from coord.programs.failover.rules.actions import Cause, Probe
+from coord.programs.failover.rules.lineage import Course, Lineage, Mark, Timeline
 
 REPLAYED_AGAIN = 5
 """How many entries a standby replays once more after a restart."""

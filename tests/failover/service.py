@@ -8,16 +8,16 @@ import trio
 from attrs import evolve
 
 from coord import client
-from coord.failover import operations
-from coord.failover.driver import StepError
-from coord.failover.hooks import Hooks
-from coord.failover.rules import timing
-from coord.failover.rules.actions import Cause
-from coord.failover.rules.memory import Memory
-from coord.failover.rules.standing import standing, verdict
-from coord.failover.rules.state import Report
-from coord.failover.sidecar import Sidecar
-from coord.failover.znodes import RefusedError
+from coord.programs.failover import operations
+from coord.programs.failover.driver import StepError
+from coord.programs.failover.hooks import Hooks
+from coord.programs.failover.rules import timing
+from coord.programs.failover.rules.actions import Cause
+from coord.programs.failover.rules.memory import Memory
+from coord.programs.failover.rules.standing import standing, verdict
+from coord.programs.failover.rules.state import Report
+from coord.programs.failover.sidecar import Sidecar
+from coord.programs.failover.znodes import RefusedError
 
 PATH = "/db/primary"
 T = 4

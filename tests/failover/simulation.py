@@ -10,12 +10,12 @@ from typing import NamedTuple
 
 from attrs import evolve
 
-from coord.failover.rules import timing
-from coord.failover.rules.actions import Action, Outcome, Probe, Task, task_of
-from coord.failover.rules.candidates import objection
-from coord.failover.rules.decisions import decide
-from coord.failover.rules.memory import Memory
-from coord.failover.rules.state import Election, Report, Switch, View
+from coord.programs.failover.rules import timing
+from coord.programs.failover.rules.actions import Action, Outcome, Probe, Task, task_of
+from coord.programs.failover.rules.candidates import objection
+from coord.programs.failover.rules.decisions import decide
+from coord.programs.failover.rules.memory import Memory
+from coord.programs.failover.rules.state import Election, Report, Switch, View
 
 STEP = 0.02
 EXPIRY = 0.99

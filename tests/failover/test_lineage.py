@@ -3,8 +3,8 @@
 import pytest
 from attrs import evolve
 
-from coord.failover.rules.lineage import Course, Lineage, Mark, Timeline, course
-from coord.failover.rules.state import Voters
+from coord.programs.failover.rules.lineage import Course, Lineage, Mark, Timeline, course
+from coord.programs.failover.rules.state import Voters
 
 VOTERS = Voters(("a", "b", "c"), since=10)
 

@@ -3,8 +3,8 @@
 import pytest
 import trio
 
-from coord.failover.operations import forget, read, switch
-from coord.failover.znodes import STATE, RefusedError
+from coord.programs.failover.operations import forget, read, switch
+from coord.programs.failover.znodes import STATE, RefusedError
 from tests.failover.service import PATH, T
 
 

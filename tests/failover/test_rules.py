@@ -3,11 +3,11 @@
 import pytest
 from attrs import evolve
 
-from coord.failover.rules.actions import Outcome, Probe, Task
-from coord.failover.rules.candidates import refusal
-from coord.failover.rules.decisions import decide
-from coord.failover.rules.memory import Memory
-from coord.failover.rules.state import Election, Phase, Report, Switch, View, Voters
+from coord.programs.failover.rules.actions import Outcome, Probe, Task
+from coord.programs.failover.rules.candidates import refusal
+from coord.programs.failover.rules.decisions import decide
+from coord.programs.failover.rules.memory import Memory
+from coord.programs.failover.rules.state import Election, Phase, Report, Switch, View, Voters
 from tests.failover.simulation import World
 
 

@@ -1,4 +1,4 @@
-"""The numbered rules of `coord.failover.rules`, as stories of three sidecars in virtual time."""
+"""The numbered rules of `failover.rules`, as stories of three sidecars in virtual time."""
 
 import math
 import signal
@@ -7,9 +7,9 @@ import pytest
 import trio
 
 from coord import client
-from coord.failover import operations
-from coord.failover.rules.actions import Cause
-from coord.failover.znodes import STATE, RefusedError
+from coord.programs.failover import operations
+from coord.programs.failover.rules.actions import Cause
+from coord.programs.failover.znodes import STATE, RefusedError
 from tests.failover.service import PATH, Copy, T
 
 # Rule 1

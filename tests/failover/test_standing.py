@@ -4,8 +4,8 @@ import signal
 
 import trio
 
-from coord.failover import operations
-from coord.failover.rules.standing import Verdict, standing
+from coord.programs.failover import operations
+from coord.programs.failover.rules.standing import Verdict, standing
 from tests.failover.service import PATH, T
 
 

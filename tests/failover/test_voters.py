@@ -9,11 +9,11 @@ import trio
 from attrs import evolve
 
 from coord.client import testing
-from coord.failover.rules.candidates import objection
-from coord.failover.rules.lineage import Course, Mark
-from coord.failover.rules.standing import Verdict, standing, status_record
-from coord.failover.rules.state import Election, Phase, Voters
-from coord.failover.znodes import RefusedError, encoded
+from coord.programs.failover.rules.candidates import objection
+from coord.programs.failover.rules.lineage import Course, Mark
+from coord.programs.failover.rules.standing import Verdict, standing, status_record
+from coord.programs.failover.rules.state import Election, Phase, Voters
+from coord.programs.failover.znodes import RefusedError, encoded
 from tests.failover.database import REPLAYED_AGAIN
 from tests.failover.service import T
 from tests.failover.voters import Group

@@ -10,14 +10,14 @@ from collections import Counter
 
 from attrs import evolve
 
-from coord.failover.driver import Duty, Order, StepError
-from coord.failover.rules import timing, voting
-from coord.failover.rules.actions import UNINTERRUPTED, Outcome, Task, task_of
-from coord.failover.rules.candidates import refusal
-from coord.failover.rules.decisions import decide
-from coord.failover.rules.lineage import Course
-from coord.failover.rules.standing import Verdict, verdict
-from coord.failover.rules.state import Phase, Report, Switch
+from coord.programs.failover.driver import Duty, Order, StepError
+from coord.programs.failover.rules import timing, voting
+from coord.programs.failover.rules.actions import UNINTERRUPTED, Outcome, Task, task_of
+from coord.programs.failover.rules.candidates import refusal
+from coord.programs.failover.rules.decisions import decide
+from coord.programs.failover.rules.lineage import Course
+from coord.programs.failover.rules.standing import Verdict, verdict
+from coord.programs.failover.rules.state import Phase, Report, Switch
 from tests.failover import simulation
 from tests.failover.database import Database
 from tests.failover.simulation import STEP, Running

@@ -5,9 +5,9 @@ import math
 import trio
 from attrs import evolve
 
-from coord.failover import operations
-from coord.failover.driver import StepError, time_limit
-from coord.failover.rules import standing
+from coord.programs.failover import operations
+from coord.programs.failover.driver import StepError, time_limit
+from coord.programs.failover.rules import standing
 from tests.failover.database import Database
 from tests.failover.service import PATH, Copy, Run, Service, T
 

@@ -1,7 +1,7 @@
 """Searches the client, and the modules of coord that it imports, for clocks that freezegun stops.
 
-Those modules must not import `time`, or use the methods in `READERS`. `coord.host.clock` has clocks
-for them. The search skips `asyncio_cancelling`, which must use the event loop's clock.
+Those modules must not import `time`, or use the methods in `READERS`. `coord.base.host.clock` has
+clocks for them. The search skips `asyncio_cancelling`, which must use the event loop's clock.
 """
 
 import ast
@@ -39,7 +39,11 @@ def test_no_module_of_the_client_and_none_that_it_imports_reads_a_clock_by_its_n
     graph = grimp.build_graph("coord", cache_dir=None)
     modules = {"coord.client", *graph.find_descendants("coord.client")}
     modules |= graph.find_upstream_modules("coord.client", as_package=True)
-    assert {"coord.client._flavours.threads", "coord.host.dns", "coord.host.pem"} <= modules
+    assert {
+        "coord.client._flavours.threads",
+        "coord.base.host.dns",
+        "coord.base.host.pem",
+    } <= modules
     # That module limits the time of a cleanup. It must use the event loop's clock, as the cleanup's
     # own waits do.
     modules.remove("coord.client._flavours.asyncio_cancelling")

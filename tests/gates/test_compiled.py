@@ -2,8 +2,8 @@
 
 mypyc reaches two things directly: `Final` names of compiled modules, and attributes of objects
 whose declared class is compiled. It looks up everything else by name each time, including
-attributes of `Any` and of a `coord.frozen.record`. Avoid that on the path of a request.
-`coord/consensus/log.py` shows an attrs class that mypyc compiles to a C struct.
+attributes of `Any` and of a `coord.base.frozen.record`. Avoid that on the path of a request.
+`coord/core/consensus/log.py` shows an attrs class that mypyc compiles to a C struct.
 
 These are known differences from Python. The client's compiled modules are checked for 1 to 3.
 
@@ -143,5 +143,5 @@ def test_the_compiled_modules_pass_the_tests_of_their_sources():
 
 @pytest.mark.usefixtures("compiled")
 def test_a_process_that_a_test_starts_runs_the_compiled_modules():
-    where = run_python("-c", "import coord.state.tree as tree; print(tree.__file__)")
+    where = run_python("-c", "import coord.core.state.tree as tree; print(tree.__file__)")
     assert where.strip().endswith(tuple(EXTENSION_SUFFIXES))

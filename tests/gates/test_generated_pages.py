@@ -8,8 +8,8 @@ import command_reference
 import metric_reference
 import pytest
 
-from coord.status.metrics import figures, metrics, tell_figures
-from coord.status.status import Status
+from coord.core.status.metrics import figures, metrics, tell_figures
+from coord.core.status.status import Status
 from tests.replica.ensemble import ServedEnsemble
 from tests.support.pages import page
 

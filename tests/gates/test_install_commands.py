@@ -9,7 +9,7 @@ import re
 
 import pytest
 
-from coord.host.installer import install_command
+from coord.base.host.installer import install_command
 from tests.support.pages import ROOT
 
 pytestmark = pytest.mark.short

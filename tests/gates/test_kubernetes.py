@@ -12,11 +12,11 @@ import manifest
 import pytest
 import yaml
 
-from coord.backups.rehearsal import SCRATCH
-from coord.config import load
-from coord.config.credentials import contexts, names_host
-from coord.config.security_warnings import warnings_for_file
-from coord.state.passwords import digest_id
+from coord.core.state.passwords import digest_id
+from coord.server.backups.rehearsal import SCRATCH
+from coord.server.config import load
+from coord.server.config.credentials import contexts, names_host
+from coord.server.config.security_warnings import warnings_for_file
 from tests.support.commands import coord_here, run
 from tests.support.pages import DEPLOYMENT
 

@@ -9,9 +9,9 @@ import click
 from coord import __version__
 from coord.cli.main import main
 from coord.cli.shell.table import COMMANDS as SHELL_COMMANDS
-from coord.config import Config, ReplicaConfig, load
-from coord.config.config import keys_of
-from coord.state.genesis import FORMAT_LEVEL
+from coord.core.state.genesis import FORMAT_LEVEL
+from coord.server.config import Config, ReplicaConfig, load
+from coord.server.config.config import keys_of
 from tests.ensemble.upgrade import RELEASES
 from tests.support.pages import PAGES, ROOT, blocks, example, page
 
@@ -115,14 +115,21 @@ def test_each_configuration_key_is_explained():
 def test_a_module_that_a_page_names_is_there():
     named = found(r"`((?:\w+/)+\w+\.py)`")
     assert len(named) > 20
-    places = (ROOT, ROOT / "coord", ROOT / "client")
+    places = (ROOT, ROOT / "coord", *(ROOT / "coord").glob("[a-z]*/"))
     assert [n for n in named if not any((place / n[1]).exists() for place in places)] == []
 
 
 def test_the_drawing_of_the_layers_has_every_folder():
-    drawn = re.findall(r"^  (\w+)/", example(page("design/architecture"), "layers"), re.MULTILINE)
-    folders = {path.parent.name for path in (ROOT / "coord").glob("[a-z]*/__init__.py")}
-    assert set(drawn) == folders - {"tasks"} | {"client"}
+    drawn, part = set(), ""
+    for indent, name in re.findall(
+        r"(?m)^(  )?(\w+)/", example(page("design/architecture"), "layers")
+    ):
+        part = part if indent else name
+        drawn.add(f"{part}/{name}" if indent else name)
+    parts = {path.parent for path in (ROOT / "coord").glob("[a-z]*/__init__.py")}
+    opened = [each for each in parts if each.name not in ("cli", "client")]
+    inner = {path.parent for each in opened for path in each.glob("*/__init__.py")}
+    assert drawn == {str(each.relative_to(ROOT / "coord")) for each in parts | inner} | {"client"}
 
 
 def test_no_page_calls_python_by_a_name_that_debian_lacks():

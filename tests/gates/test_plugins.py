@@ -9,7 +9,7 @@ from xml.etree import ElementTree as ET
 import pytest
 import trio
 
-from coord.host.clock import monotonic
+from coord.base.host.clock import monotonic
 from tests.support.commands import run, run_python
 from tests.support.plugins import stalls
 

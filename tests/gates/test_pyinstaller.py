@@ -37,8 +37,8 @@ print("frozen:", sys.frozen, limits)
 
 def lazy_imports():
     """Return the names of the modules that the client imports on first use, by `LazyModule`."""
+    from coord.base.lazy import LazyModule
     from coord.client import asyncio, blocking  # noqa: F401 - loads all of the client
-    from coord.lazy import LazyModule
 
     client = [each for name, each in sys.modules.items() if name.startswith("coord.client.")]
     lazy = [each for module in client for each in vars(module).values() if type(each) is LazyModule]

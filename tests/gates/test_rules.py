@@ -10,7 +10,7 @@ from typing import Annotated, get_origin
 
 import pytest
 
-from coord import jute
+from coord.base import jute
 from tests.support.commands import run
 from tests.support.pages import ROOT, blocks, linked_programs, page
 from tests.support.source_only import SOURCE_ONLY
@@ -34,7 +34,7 @@ EXITS = {"sys.exit", "exit", "SystemExit"}
 IMPORT_RULES = "import sys; from importlinter.cli import lint_imports; sys.exit(lint_imports())"
 LEAN_CLIENT = """
 import sys, coord.client
-lean = "client frozen host jute lazy parallel text wire".split()
+lean = ["client", "base"]
 lean.append("shared__mypyc")  # the library of the compiled modules
 ours = {name.split(".")[1] for name in sys.modules if name.startswith("coord.")}
 others = {*"lmdb click rich structlog kazoo hypothesis pytest".split()} & {*sys.modules}
@@ -113,7 +113,7 @@ def faults_at(node, path):
             name = getattr(owner, "id", "")
             if name == "connection" and ROOT / "coord" in path.parents:
                 yield "what a connection holds is written by itself alone"
-            if name != "self" and path.parent == ROOT / "coord/status":
+            if name != "self" and path.parent == ROOT / "coord/core/status":
                 yield "what tells of a replica never writes to it"
 
 

@@ -96,11 +96,12 @@ def test_short(): pass
 """
 HIDDEN_PATCHES = """
 import importlib.machinery, pytest
-from coord import frozen, lazy
+from coord.base import frozen
+from coord.base import lazy
 lazy.__file__ += importlib.machinery.EXTENSION_SUFFIXES[0]
 def test_source(): pytest.MonkeyPatch().setattr(frozen, "__doc__", "")
 def test_compiled(): pytest.MonkeyPatch().setattr(lazy, "__doc__", "")
-def test_by_name(): pytest.MonkeyPatch().setattr("coord.lazy.__doc__", "")
+def test_by_name(): pytest.MonkeyPatch().setattr("coord.base.lazy.__doc__", "")
 """
 
 LIBRARY = """
@@ -199,7 +200,7 @@ def test_a_simulation_fails_if_it_patches_a_compiled_module(tmp_path):
     files = FILES | {"tests/simulation/test_runs.py": HIDDEN_PATCHES}
     passed, output = passing(tmp_path, files, "-m", "compiled")
     assert passed == {"source"}, output
-    assert output.count("Failed: The test patches __doc__ in coord.lazy") == 2
+    assert output.count("Failed: The test patches __doc__ in coord.base.lazy") == 2
 
 
 def test_the_short_selection_has_tests_of_every_package_and_of_nine_in_ten_faults():

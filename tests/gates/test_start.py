@@ -25,7 +25,7 @@ atexit.register(tell)
 """
 COORD = "from coord.cli.main import main; main(prog_name='coord')"
 LARGE = {"rich", "prompt_toolkit", "asyncio", "h11", "dns", "importlib.metadata"}
-NOT_FOR_A_CLIENT = {*LARGE, "cattrs", "dataclasses", "tomllib", "lmdb", "coord.state"}
+NOT_FOR_A_CLIENT = {*LARGE, "cattrs", "dataclasses", "tomllib", "lmdb", "coord.core.state"}
 
 
 def loaded(program, *arguments, **environment):
@@ -45,9 +45,9 @@ def loaded(program, *arguments, **environment):
         ("import coord.cli.locks.lock, coord.cli.locks.hold", 15, NOT_FOR_A_CLIENT),
         ("import coord.cli.shell.running", 20, NOT_FOR_A_CLIENT),
         (  # a container's health check
-            "import coord.cli.serve.entrypoint, coord.config",
+            "import coord.cli.serve.entrypoint, coord.server.config",
             15,
-            {*LARGE, "trio", "coord.operations.context", "coord.replica.clients.origin"},
+            {*LARGE, "trio", "coord.core.operations.context", "coord.core.replica.clients.origin"},
         ),
         (
             "import coord.cli.serve.serve, coord.cli.serve.serving",
@@ -59,7 +59,7 @@ def loaded(program, *arguments, **environment):
 def test_a_program_loads_only_what_it_needs(program, classes_max, unwanted):
     _said, classes, modules = loaded(program)
     assert modules & unwanted == set()
-    assert classes <= classes_max, "decorate classes with coord.frozen, not with attrs"
+    assert classes <= classes_max, "decorate classes with coord.base.frozen, not with attrs"
 
 
 @pytest.mark.parametrize(

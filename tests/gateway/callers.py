@@ -9,7 +9,7 @@ from http.client import HTTPConnection, HTTPResponse
 from tests.support.processes import PATIENCE_S
 
 PATIENT = """
-import functools, coord.gateway.process as process
+import functools, coord.programs.gateway.process as process
 process.Limits = functools.partial(process.Limits, quorum_s=60, work_s=60)
 """
 """Set-up code for `coord_after`. It raises the gateway's timeouts, so that a stall of a busy test

@@ -10,9 +10,9 @@ import pytest
 
 from coord import client
 from coord.client import testing
-from coord.gateway.application import Gateway
-from coord.gateway.limits import Limits
-from coord.gateway.logins import Logins
+from coord.programs.gateway.application import Gateway
+from coord.programs.gateway.limits import Limits
+from coord.programs.gateway.logins import Logins
 from tests.gateway.callers import Caller
 from tests.support.processes import PATIENCE_S, wait_for
 

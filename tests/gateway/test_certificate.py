@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from coord.gateway.certificate import Certificate
+from coord.programs.gateway.certificate import Certificate
 from tests.support.certificates import LATER, LONG_AGO, Authority
 
 EXPIRING = "coord_http_certificate_expiring"

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import pytest
 
-from coord.gateway.limits import BODY_BYTES_MAX
+from coord.programs.gateway.limits import BODY_BYTES_MAX
 from tests.gateway.callers import Answer
 from tests.support.processes import wait_for
 

@@ -6,9 +6,9 @@ from contextlib import suppress
 
 import pytest
 
+from coord.base.wire.numbers import OpCode
 from coord.client import OPEN_ACL, NodeExists, NoNode, NotEmpty
-from coord.gateway.copies import SPARE_CREATES
-from coord.wire.numbers import OpCode
+from coord.programs.gateway.copies import SPARE_CREATES
 from tests.gateway.callers import Answer
 from tests.support.processes import PATIENCE_S, wait_for
 
@@ -132,7 +132,7 @@ def test_the_subtree_cache_is_invalidated_when_the_gateway_reconnects(http, serv
 def test_subtrees_are_not_cached_if_the_server_reports_no_permissions_version(
     http, servers, monkeypatch
 ):
-    monkeypatch.setattr("coord.operations.queries._ABILITIES_PATH", b"")
+    monkeypatch.setattr("coord.core.operations.queries._ABILITIES_PATH", b"")
     follow(http)
     assert reads_to_follow(http, servers) >= ZNODES
 

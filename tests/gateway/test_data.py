@@ -2,9 +2,9 @@
 
 import pytest
 
+from coord.base.wire.numbers import OpCode
 from coord.client._settings.releases import digest_of
-from coord.gateway import data
-from coord.wire.numbers import OpCode
+from coord.programs.gateway import data
 from tests.support.processes import wait_for
 
 pytestmark = pytest.mark.short
@@ -79,7 +79,7 @@ def test_if_match_fails_if_the_znode_is_recreated_between_the_check_and_the_comm
 
 def test_a_write_with_if_match_gets_501_if_the_servers_are_too_old(http, monkeypatch):
     tag = http("PUT data/", b"1", if_match="*").tag
-    monkeypatch.setattr("coord.operations.nodes.CHECKED_MZXID_LEVEL", 99)
+    monkeypatch.setattr("coord.core.operations.nodes.CHECKED_MZXID_LEVEL", 99)
     assert http("PUT data/", b"2", if_match=tag).problem == (501, "old-servers")
     assert http("GET data/").body == b"1"
 

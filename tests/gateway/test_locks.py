@@ -8,11 +8,11 @@ import sys
 
 import pytest
 
+from coord.base.host.clock import boottime
+from coord.base.wire.errors import ThrottledOp
+from coord.base.wire.numbers import OpCode
 from coord.client import TimedOut
-from coord.gateway import data
-from coord.host.clock import boottime
-from coord.wire.errors import ThrottledOp
-from coord.wire.numbers import OpCode
+from coord.programs.gateway import data
 from tests.gateway.callers import Answer
 from tests.support.processes import wait_for
 
@@ -80,7 +80,7 @@ def fall_silent(sock):
 def test_a_waiter_whose_host_dies_is_not_granted_the_lock(http, zk, monkeypatch):
     # Slow down the ordinary keep-alive, so that only the faster keep-alive for lock waiters can
     # detect the dead host.
-    monkeypatch.setattr("coord.gateway.connections.KEEP_ALIVE", (3600, 5))
+    monkeypatch.setattr("coord.programs.gateway.connections.KEEP_ALIVE", (3600, 5))
     with zk.lock("/l"):
         waiting = http.begin("PUT locks/l?holder=a&ttl=1h&wait=5m")
         queued(http, 1)

@@ -3,10 +3,10 @@
 import attrs
 import pytest
 
+from coord.base.wire.numbers import OpCode
 from coord.client import AuthFailed, ClientConfig
 from coord.client._base.errors import refused_identity
-from coord.gateway.logins import UNVERIFIED_PER_USER
-from coord.wire.numbers import OpCode
+from coord.programs.gateway.logins import UNVERIFIED_PER_USER
 from tests.gateway.callers import Answer
 from tests.support.processes import wait_for
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.gateway.logs import LINES_IN_A_PERIOD, PERIOD_S, FailedLogins, log_bug
+from coord.programs.gateway.logs import LINES_IN_A_PERIOD, PERIOD_S, FailedLogins, log_bug
 
 
 @pytest.mark.parametrize(

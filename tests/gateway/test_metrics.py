@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from coord.gateway.metrics import LABELS
+from coord.programs.gateway.metrics import LABELS
 from tests.gateway.callers import Answer
 from tests.support.processes import wait_for
 

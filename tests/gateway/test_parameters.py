@@ -7,8 +7,8 @@ from itertools import product
 import pytest
 from hypothesis import given, strategies
 
-from coord.gateway.parameters import QUERY
-from coord.text.duration import duration_text, seconds_of
+from coord.base.text.duration import duration_text, seconds_of
+from coord.programs.gateway.parameters import QUERY
 
 DURATIONS = [("wait", 0, 600), ("ttl", 1, 7 * 86_400)]
 

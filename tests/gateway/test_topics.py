@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
+from coord.base.wire.numbers import OpCode
 from coord.client import OPEN_ACL
-from coord.gateway.limits import Limits
-from coord.wire.numbers import OpCode
+from coord.programs.gateway.limits import Limits
 from tests.gateway.callers import Answer
 from tests.support.processes import PATIENCE_S, wait_for
 

@@ -8,8 +8,8 @@ import pytest
 import uvicorn
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol, RequestResponseCycle
 
-from coord.gateway.uvicorn_check import TESTED_UVICORN, UnfitUvicornError, check_uvicorn
-from coord.host.installer import install_command
+from coord.base.host.installer import install_command
+from coord.programs.gateway.uvicorn_check import TESTED_UVICORN, UnfitUvicornError, check_uvicorn
 from tests.support.pages import ROOT
 
 PROTOCOL_MODULE = "uvicorn.protocols.http.httptools_impl"
@@ -57,9 +57,9 @@ CHANGES = {
 @pytest.fixture
 def unimported(monkeypatch):
     """Make the check import `connections` anew, as at a start."""
-    from coord.gateway import connections
+    from coord.programs.gateway import connections
 
-    monkeypatch.setattr("coord.gateway.connections", connections)
+    monkeypatch.setattr("coord.programs.gateway.connections", connections)
     monkeypatch.delitem(sys.modules, connections.__name__)
 
 

@@ -1,1 +1,1 @@
-"""Tests of `coord.history`: past versions of znodes, from a replica's files or from backups."""
+"""Tests of `coord.server.history`: past versions of znodes, from a replica or from backups."""

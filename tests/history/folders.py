@@ -5,8 +5,8 @@ A test fills the folder by running scripts of requests, in the syntax of `tests.
 
 import pytest
 
-from coord.history.changes import ZnodeChange
-from coord.history.reading import read_history
+from coord.server.history.changes import ZnodeChange
+from coord.server.history.reading import read_history
 from tests.backups.followed import Followed
 
 

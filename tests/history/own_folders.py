@@ -5,20 +5,20 @@ from base64 import b64encode
 
 import pytest
 
-from coord.backups.replay import WantedState
-from coord.history.changes import Gap, ZnodeChange
-from coord.history.queries import Query, answer, decoded, request_for
-from coord.history.segments import FLEETING, LASTING, Removed, ShareWriter, append
-from coord.history.tidying import Bounds, compact
-from coord.operations.context import ReplicaAccess
-from coord.operations.machine import StateMachine
-from coord.operations.slices import BUDGET
-from coord.state import record as znode
-from coord.state.permissions import SUPER
-from coord.state.unwritten_changes import UnwrittenChanges
-from coord.wire.numbers import OpCode
-from coord.wire.records import Id
-from coord.wire.requests import ForgetRequest
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.records import Id
+from coord.base.wire.requests import ForgetRequest
+from coord.core.operations.context import ReplicaAccess
+from coord.core.operations.machine import StateMachine
+from coord.core.operations.slices import BUDGET
+from coord.core.state import record as znode
+from coord.core.state.permissions import SUPER
+from coord.core.state.unwritten_changes import UnwrittenChanges
+from coord.server.backups.replay import WantedState
+from coord.server.history.changes import Gap, ZnodeChange
+from coord.server.history.queries import Query, answer, decoded, request_for
+from coord.server.history.segments import FLEETING, LASTING, Removed, ShareWriter, append
+from coord.server.history.tidying import Bounds, compact
 from tests.operations.shell import MachineShell
 
 ANN = (Id("sasl", "ann"),)

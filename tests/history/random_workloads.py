@@ -1,6 +1,6 @@
 """Random writes and session events, drawn from a seed, for a replica that records history."""
 
-from coord.operations.sessions import Internal, SessionRequest
+from coord.core.operations.sessions import Internal, SessionRequest
 
 PATHS = ["/a", "/b", "/a/a", "/a/b", "/b/a", "/a/a/a", "/a/a/b", "/a/n0000000002", "/b/a/c"]
 LIMITS = ["countHardLimit=3", "byteHardLimit=9", "count=1"]

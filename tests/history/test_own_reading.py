@@ -5,16 +5,16 @@ import random
 
 import pytest
 
-from coord.backups.replay import WantedState
-from coord.history import queries, recorder
-from coord.history.changes import Action, ZnodeChange
-from coord.history.own_reading import OwnReader
-from coord.history.reading import read_history
-from coord.history.segments import LASTING, Removed, older_files_in, segments_in
-from coord.history.stored_changes import StoredChange
-from coord.operations.slices import BUDGET, Budget
-from coord.state import unwritten_changes
-from coord.state.permissions import SUPER
+from coord.core.operations.slices import BUDGET, Budget
+from coord.core.state import unwritten_changes
+from coord.core.state.permissions import SUPER
+from coord.server.backups.replay import WantedState
+from coord.server.history import queries, recorder
+from coord.server.history.changes import Action, ZnodeChange
+from coord.server.history.own_reading import OwnReader
+from coord.server.history.reading import read_history
+from coord.server.history.segments import LASTING, Removed, older_files_in, segments_in
+from coord.server.history.stored_changes import StoredChange
 from tests.history.folders import FollowedNight
 from tests.history.own_folders import OwnFolder, own
 from tests.history.random_workloads import live_through

@@ -9,17 +9,17 @@ from contextlib import suppress
 
 import pytest
 
-from coord import jute
-from coord.history import recorder
-from coord.history.changes import ZnodeVersion
-from coord.operations.machine import StateMachine
-from coord.operations.sessions import ElapseRequest, Internal, SessionRequest
-from coord.operations.slices import BUDGET, Budget, descend
-from coord.wire.errors import ZooKeeperError
-from coord.wire.numbers import OpCode
-from coord.wire.records import StatRecord
-from coord.wire.requests import PlaceRequest
-from coord.wire.reservations import Act, ChangeReservationRequest, ReserveRequest
+from coord.base import jute
+from coord.base.wire.errors import ZooKeeperError
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.records import StatRecord
+from coord.base.wire.requests import PlaceRequest
+from coord.base.wire.reservations import Act, ChangeReservationRequest, ReserveRequest
+from coord.core.operations.machine import StateMachine
+from coord.core.operations.sessions import ElapseRequest, Internal, SessionRequest
+from coord.core.operations.slices import BUDGET, Budget, descend
+from coord.server.history import recorder
+from coord.server.history.changes import ZnodeVersion
 from tests.history.folders import FollowedNight
 from tests.history.random_workloads import PATHS, live_through
 from tests.operations.shell import OPEN

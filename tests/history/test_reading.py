@@ -5,12 +5,12 @@ import json
 
 import pytest
 
-from coord.backups.followed_backup import FollowedBackupError
-from coord.backups.followed_files import FollowedFiles
-from coord.backups.replay import WantedState
-from coord.history.audit_log import with_audit
-from coord.history.changes import Author, Gap
-from coord.history.reading import FolderReader, NoSuchVersion, read_history
+from coord.server.backups.followed_backup import FollowedBackupError
+from coord.server.backups.followed_files import FollowedFiles
+from coord.server.backups.replay import WantedState
+from coord.server.history.audit_log import with_audit
+from coord.server.history.changes import Author, Gap
+from coord.server.history.reading import FolderReader, NoSuchVersion, read_history
 from tests.history.folders import QUOTA, night
 from tests.operations.server import TIME_MS
 
@@ -236,7 +236,7 @@ def test_a_backup_that_the_follower_removes_meanwhile_is_a_gap(night):
 
 
 def test_a_pass_that_is_given_up_early_loses_no_change(night, monkeypatch):
-    monkeypatch.setattr("coord.history.reading._PROGRESS_EVERY", 1)
+    monkeypatch.setattr("coord.server.history.reading._PROGRESS_EVERY", 1)
     night.run(f"create /b {'x' * 3000}; multi create:2 /n- + set /app a; set /app b")
     progress = []
     told = night.told("/app", advance=lambda *done: progress.append(done))

@@ -6,18 +6,18 @@ The cases include large sessions that end, repeated writes, a new ensemble and u
 import attrs
 import pytest
 
-from coord import jute
-from coord.backups.replay import WantedState
-from coord.consensus.configuration import Configuration
-from coord.history.reading import read_history
-from coord.operations import batch
-from coord.operations.context import SILENCE
-from coord.operations.machine import StateMachine
-from coord.operations.sessions import CountedRequest, Internal, SessionRequest
-from coord.operations.slices import BUDGET, Budget
-from coord.state.permissions import digest_id
-from coord.wire.numbers import OpCode
-from coord.wire.requests import SetDataRequest
+from coord.base import jute
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.requests import SetDataRequest
+from coord.core.consensus.configuration import Configuration
+from coord.core.operations import batch
+from coord.core.operations.context import SILENCE
+from coord.core.operations.machine import StateMachine
+from coord.core.operations.sessions import CountedRequest, Internal, SessionRequest
+from coord.core.operations.slices import BUDGET, Budget
+from coord.core.state.permissions import digest_id
+from coord.server.backups.replay import WantedState
+from coord.server.history.reading import read_history
 from tests.history.folders import QUOTA, FollowedNight
 from tests.operations.server import TIME_MS, configuration
 from tests.storage import survivors
@@ -72,7 +72,7 @@ def test_deletions_that_a_write_makes_for_an_ended_session_are_that_sessions(nig
 
 def test_a_write_passes_a_hard_quota_whose_subtree_is_not_counted_yet(night, monkeypatch):
     budget, server = Budget(1, 1, 1), night.replica.server
-    monkeypatch.setattr("coord.history.recorder.BUDGET", budget)
+    monkeypatch.setattr("coord.server.history.recorder.BUDGET", budget)
     server.machine._machine = StateMachine(server.machine.store, budget=budget)
     night.run(f"create /app/x 1234567; {BYTES_QUOTA.format(5)}; set /app ab")
     for fields in filter(None, server.machine.counting()):

@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.history.scope import ReplayScope
-from coord.wire.numbers import OpCode
+from coord.base.wire.numbers import OpCode
+from coord.server.history.scope import ReplayScope
 from tests.history.folders import FollowedNight
 
 

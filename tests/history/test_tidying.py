@@ -6,9 +6,10 @@ from itertools import chain
 
 import pytest
 
-from coord.history import eviction, queries, tidying
-from coord.history.reading import NoSuchVersion
-from coord.history.segments import (
+from coord.core.state.unwritten_changes import ChangeBatch
+from coord.server.history import eviction, queries, tidying
+from coord.server.history.reading import NoSuchVersion
+from coord.server.history.segments import (
     FLEETING,
     LASTING,
     Removed,
@@ -18,9 +19,8 @@ from coord.history.segments import (
     locked,
     segments_in,
 )
-from coord.history.stored_changes import forget_before_writing
-from coord.history.visibility import path_and_ancestors
-from coord.state.unwritten_changes import ChangeBatch
+from coord.server.history.stored_changes import forget_before_writing
+from coord.server.history.visibility import path_and_ancestors
 from tests.history.own_folders import own
 
 __all__ = ["own"]

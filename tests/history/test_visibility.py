@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.backups.replay import WantedState
-from coord.wire.errors import NoAuth
+from coord.base.wire.errors import NoAuth
+from coord.server.backups.replay import WantedState
 from tests.history.own_folders import ANN, own
 
 pytestmark = pytest.mark.short

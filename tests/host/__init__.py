@@ -1,1 +1,1 @@
-"""Tests of `coord.host`: clocks, DNS, memory limits, PEM files and TCP on the local machine."""
+"""Tests of `coord.base.host`: clocks, DNS, memory limits, PEM files and TCP on this machine."""

@@ -9,7 +9,7 @@ import time
 import pytest
 import trio
 
-from coord.host import clock
+from coord.base.host import clock
 from tests.support.commands import run
 from tests.support.plugins.stalls import SystemClock
 
@@ -35,8 +35,8 @@ def exec_module(module, original=BuiltinImporter.exec_module):
 
 vars(time).pop("CLOCK_BOOTTIME", None)
 BuiltinImporter.exec_module = exec_module
-from coord.driver import replica_loop
-from coord.host import clock
+from coord.server.driver import replica_loop
+from coord.base.host import clock
 print(replica_loop.CLOCK, *clock.boottime.args)
 """
 

@@ -6,8 +6,8 @@ import threading
 import pytest
 import trio
 
-from coord.driver.disk.folder_chores import ADDRESSES, AddressFile, stored_addresses
-from coord.host import dns as names
+from coord.base.host import dns as names
+from coord.server.driver.disk.folder_chores import ADDRESSES, AddressFile, stored_addresses
 
 
 class HeldResolver:

@@ -4,19 +4,19 @@ from contextlib import closing
 
 import pytest
 
-from coord.certificates.issuing import certified_hosts
+from coord.base.host.files import is_file, is_folder, is_there, matching, may_be_file
 from coord.cli.serve.zoo_takeover import take_over
-from coord.config import ConfigError, load
-from coord.config.java_flags import JavaFlags
-from coord.history.segments import LASTING, segments_in
-from coord.host.files import is_file, is_folder, is_there, matching, may_be_file
-from coord.publishing.folder import read_folder
-from coord.publishing.release_folder import SwitchedFolder
-from coord.storage.errors import DataFolderError
-from coord.storage.folder import DataFolder
-from coord.storage.served import is_unserved
-from coord.storage.tree_file import checkpoint_in
-from coord.zookeeper.folder import has_logs
+from coord.programs.certificates.issuing import certified_hosts
+from coord.programs.publishing.folder import read_folder
+from coord.programs.publishing.release_folder import SwitchedFolder
+from coord.server.config import ConfigError, load
+from coord.server.config.java_flags import JavaFlags
+from coord.server.history.segments import LASTING, segments_in
+from coord.server.storage.errors import DataFolderError
+from coord.server.storage.folder import DataFolder
+from coord.server.storage.served import is_unserved
+from coord.server.storage.tree_file import checkpoint_in
+from coord.server.zookeeper.folder import has_logs
 from tests.support.closed_folders import closed
 
 NAMES_ONLY = 0o400

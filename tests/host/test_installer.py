@@ -6,7 +6,7 @@ import tomllib
 
 import pytest
 
-from coord.host.installer import install_command
+from coord.base.host.installer import install_command
 from tests.support.pages import ROOT
 
 PIP = f"{sys.executable} -m pip install"

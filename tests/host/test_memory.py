@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from coord.host.memory import Memory, measure_memory
+from coord.base.host.memory import Memory, measure_memory
 
 HOST = Memory(8192, 4096)
 V1 = "cgroup cgroup rw,memory"

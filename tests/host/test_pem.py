@@ -11,9 +11,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.config import credentials
-from coord.host import pem
-from coord.host.pem import Renewed
+from coord.base.host import pem
+from coord.base.host.pem import Renewed
+from coord.server.config import credentials
 from tests.support.certificates import LONG_AGO, Authority, admits
 from tests.support.commands import run
 from tests.support.episodes import twice

@@ -10,8 +10,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.driver.net.sockets import NOT_SENT_BYTES, limit_silence, limit_unsent
-from coord.host.tcp import ends_of, may_be_queued, packets_of
+from coord.base.host.tcp import ends_of, may_be_queued, packets_of
+from coord.server.driver.net.sockets import NOT_SENT_BYTES, limit_silence, limit_unsent
 from tests.support.systems.stubs import LIKE
 
 CLIENT = ("10.0.0.1", 40000)

@@ -1,11 +1,11 @@
-"""`coord.host.unix` can be imported without Unix's modules, and says whether this is a Unix."""
+"""`host.unix` can be imported without Unix's modules, and says whether this is a Unix."""
 
 import runpy
 import sys
 
 import pytest
 
-from coord.host import unix
+from coord.base.host import unix
 
 
 def test_a_python_without_the_modules_of_unix_is_no_unix(monkeypatch):

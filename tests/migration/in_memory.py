@@ -7,17 +7,17 @@ import pytest
 import trio
 from trio.testing import memory_stream_pair
 
-from coord import jute
+from coord.base import jute
+from coord.base.wire.frames import encode_frame
+from coord.base.wire.numbers import CreateFlag, OpCode
+from coord.base.wire.records import Acl, ConnectRequest, ConnectResponse, Id, RequestHeader
+from coord.base.wire.requests import CreateRequest
 from coord.client import testing
-from coord.migration.copy import Copy
-from coord.migration.relay import ClientRelay
-from coord.migration.servers import Servers, receive_frame
-from coord.migration.sessions import NEW_SESSION, SessionKey
-from coord.migration.switch import Side, Switch
-from coord.wire.frames import encode_frame
-from coord.wire.numbers import CreateFlag, OpCode
-from coord.wire.records import Acl, ConnectRequest, ConnectResponse, Id, RequestHeader
-from coord.wire.requests import CreateRequest
+from coord.programs.migration.copy import Copy
+from coord.programs.migration.relay import ClientRelay
+from coord.programs.migration.servers import Servers, receive_frame
+from coord.programs.migration.sessions import NEW_SESSION, SessionKey
+from coord.programs.migration.switch import Side, Switch
 
 SUPER = [("digest", "super:secret")]
 OPEN = (Acl(31, Id("world", "anyone")),)

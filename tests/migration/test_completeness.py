@@ -3,11 +3,11 @@
 import pytest
 
 from coord.client import Acl, Id, Permission
-from coord.migration.completeness import Completeness
-from coord.migration.copy import Copy
-from coord.migration.refusals import NotYet
-from coord.migration.sessions import open_replacement
-from coord.state.passwords import digest_id
+from coord.core.state.passwords import digest_id
+from coord.programs.migration.completeness import Completeness
+from coord.programs.migration.copy import Copy
+from coord.programs.migration.refusals import NotYet
+from coord.programs.migration.sessions import open_replacement
 from tests.migration.in_memory import sides
 from tests.support.super_user import with_super_user
 
@@ -81,7 +81,7 @@ async def test_an_owner_that_expires_while_it_moves_does_not_go_on_without_its_l
         return await open_replacement(target, old)
 
     holder = await sides.owner("/lock")
-    monkeypatch.setattr("coord.migration.switch.open_replacement", expire_and_move)
+    monkeypatch.setattr("coord.programs.migration.switch.open_replacement", expire_and_move)
     with pytest.raises(NotYet, match="deleted during the switch: try again"):
         await sides.switch_over()
     assert (await sides.client(holder.key)).timeout_s == 0

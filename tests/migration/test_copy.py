@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 import trio
 
+from coord.base.wire.connection import Reply
+from coord.base.wire.numbers import EventType, OpCode
 from coord.client import Acl, Id, NoAuth, Permission
 from coord.client._connection.pipeline import Pending
 from coord.client.testing import Ensemble
-from coord.migration.copy import FEW, PASSES, Copy
-from coord.state.passwords import digest_id
-from coord.wire.connection import Reply
-from coord.wire.numbers import EventType, OpCode
+from coord.core.state.passwords import digest_id
+from coord.programs.migration.copy import FEW, PASSES, Copy
 from tests.client.support.fake import fake_ensemble
 from tests.migration.in_memory import sides
 from tests.support.episodes import twice_async

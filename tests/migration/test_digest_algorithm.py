@@ -5,12 +5,12 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from coord.admin_requests import alter
+from coord.base.wire.requests import ReconfigRequest
 from coord.client import testing
-from coord.migration import digest_algorithm
-from coord.migration.digest_algorithm import hash_alike, probed_algorithms
-from coord.state.passwords import DEFAULT_ALGORITHMS
-from coord.wire.requests import ReconfigRequest
+from coord.core.state.passwords import DEFAULT_ALGORITHMS
+from coord.programs.admin_requests import alter
+from coord.programs.migration import digest_algorithm
+from coord.programs.migration.digest_algorithm import hash_alike, probed_algorithms
 from tests.support.super_user import with_super_user
 
 __all__ = ["with_super_user"]

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from coord.client import State
-from coord.migration.late_writes import STOPPED_S, watch_late_writes
+from coord.programs.migration.late_writes import STOPPED_S, watch_late_writes
 
 
 async def test_late_writes_are_watched_until_one_outage_is_long_enough(autojump_clock, nursery):

@@ -10,14 +10,14 @@ import pytest
 import trio
 from trio.testing import memory_stream_pair, wait_all_tasks_blocked
 
-from coord import jute
-from coord.migration.relay import ClientRelay
-from coord.migration.servers import Servers
-from coord.migration.sessions import NEW_SESSION, OldSession, SessionKey
-from coord.wire.frames import encode_frame, encode_reply
-from coord.wire.numbers import CreateFlag, OpCode, Xid
-from coord.wire.records import ConnectRequest, ConnectResponse
-from coord.wire.requests import CreateRequest, GetDataRequest, SetAclRequest
+from coord.base import jute
+from coord.base.wire.frames import encode_frame, encode_reply
+from coord.base.wire.numbers import CreateFlag, OpCode, Xid
+from coord.base.wire.records import ConnectRequest, ConnectResponse
+from coord.base.wire.requests import CreateRequest, GetDataRequest, SetAclRequest
+from coord.programs.migration.relay import ClientRelay
+from coord.programs.migration.servers import Servers
+from coord.programs.migration.sessions import NEW_SESSION, OldSession, SessionKey
 from tests.migration.in_memory import OPEN, knock, request_frame
 from tests.support.episodes import twice_async
 

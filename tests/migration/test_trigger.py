@@ -3,8 +3,8 @@
 import pytest
 import trio
 
-from coord.migration.trigger import ANSWERED_S, LOOK_EVERY_S, Trigger
-from coord.wire.numbers import OpCode
+from coord.base.wire.numbers import OpCode
+from coord.programs.migration.trigger import ANSWERED_S, LOOK_EVERY_S, Trigger
 
 DROPPED = "not switched: coord does not answer; send SIGUSR1 again when it does"
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import attrs
 
-from coord.quorums import parse
+from coord.core.quorums import parse
 from tests.models.checker import Fault
 
 Test = Callable[[Set[int]], bool]

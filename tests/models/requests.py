@@ -1,7 +1,7 @@
 """Model checks of reads that a leader confirms without a round of heartbeats.
 
-By rule L10 of `coord.consensus.leader`, a follower's request for a read barrier can replace the
-heartbeats. The request must name the leader's epoch, and the follower and the leader together must
+By rule L10 of `coord.core.consensus.leader`, a follower's request for a read barrier can replace
+the heartbeats. The request must name the leader's epoch, and follower and leader together must
 intersect every election quorum.
 """
 

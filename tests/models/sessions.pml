@@ -1,5 +1,5 @@
 /* Sessions: a leader must not expire a session that its client still trusts. The rules are those of
-coord/replica/session_expiry.py, which also covers the drift of clocks.
+coord/core/replica/session_expiry.py, which also covers the drift of clocks.
 
 What is modelled. One session, one replica, and the one leader whose decision is checked. Time passes
 in whole units, at the same rate for all. Other replicas are left out because their claims can only

@@ -1,4 +1,4 @@
-/* Voters: a fail-over loses no acknowledged write. The rules are 12 to 17 of coord/failover/rules.
+/* Voters: a fail-over loses no acknowledged write. The rules are 12 to 17 of coord/programs/failover/rules.
 
 What is modelled. Three copies of a database with a log, and the election. Copy 0 is the first
 primary. There are up to ELECTIONS further terms, and WRITES writes to any copy that takes them.

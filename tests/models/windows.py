@@ -7,8 +7,8 @@ from pathlib import Path
 
 import attrs
 
-from coord.quorums import QuorumSystem, parse
-from coord.quorums.expression import Expression, count_of
+from coord.core.quorums import QuorumSystem, parse
+from coord.core.quorums.expression import Expression, count_of
 from tests.models.checker import Fault
 
 

@@ -1,1 +1,1 @@
-"""Tests of `coord.operations`: the state machine that applies requests to the tree."""
+"""Tests of `coord.core.operations`: the state machine that applies requests to the tree."""

@@ -1,12 +1,12 @@
 """A state machine without consensus, with helpers for reservations (locks with a TTL)."""
 
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.requests import CreateRequest
+from coord.base.wire.reservations import ChangeReservationRequest, ReserveRequest
 from coord.client import OPEN_ACL
-from coord.operations.sessions import ElapseRequest, Internal
-from coord.state.store import Table
-from coord.state.tree import recompute_digest
-from coord.wire.numbers import OpCode
-from coord.wire.requests import CreateRequest
-from coord.wire.reservations import ChangeReservationRequest, ReserveRequest
+from coord.core.operations.sessions import ElapseRequest, Internal
+from coord.core.state.store import Table
+from coord.core.state.tree import recompute_digest
 from tests.operations.server import SETTINGS, LoneReplica
 
 

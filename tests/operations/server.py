@@ -4,20 +4,26 @@ from collections.abc import Iterable
 
 import attrs
 
-from coord import jute
-from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
-from coord.operations import batch
-from coord.operations.context import Audience, Caller
-from coord.operations.machine import StateMachine
-from coord.operations.sessions import Attached, AttachRequest, ExpireRequest, Internal, ReapRequest
-from coord.operations.table import ANSWERS
-from coord.state.dict_store import DictStore
-from coord.state.genesis import FORMAT_LEVEL, Settings
-from coord.state.permissions import may_read
-from coord.state.store import PATH_KEY, Table
-from coord.wire.errors import ZooKeeperError, error_for
-from coord.wire.opcodes import EXCHANGES, OpCode
-from coord.wire.records import Id
+from coord.base import jute
+from coord.base.wire.errors import ZooKeeperError, error_for
+from coord.base.wire.opcodes import EXCHANGES, OpCode
+from coord.base.wire.records import Id
+from coord.core.consensus.configuration import Configuration, EnsembleMember, MemberRole
+from coord.core.operations import batch
+from coord.core.operations.context import Audience, Caller
+from coord.core.operations.machine import StateMachine
+from coord.core.operations.sessions import (
+    Attached,
+    AttachRequest,
+    ExpireRequest,
+    Internal,
+    ReapRequest,
+)
+from coord.core.operations.table import ANSWERS
+from coord.core.state.dict_store import DictStore
+from coord.core.state.genesis import FORMAT_LEVEL, Settings
+from coord.core.state.permissions import may_read
+from coord.core.state.store import PATH_KEY, Table
 
 ADDRESS = Id("ip", "127.0.0.1")
 SETTINGS = Settings(
@@ -31,7 +37,7 @@ TIME_MS = 1_700_000_000_000
 
 
 class StrictStore(DictStore):
-    """An in-memory store that asserts that its callers obey some rules of `coord.state.store`."""
+    """An in-memory store that asserts that its callers obey some rules of `state.store`."""
 
     def __init__(self) -> None:
         super().__init__()

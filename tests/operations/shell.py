@@ -27,17 +27,17 @@ from typing import Any
 
 import pytest
 
-from coord.operations.sessions import AttachRequest
-from coord.state.passwords import SALT_BYTES, proof_of, salted
-from coord.state.permissions import SUPER, gathered
-from coord.state.tree import recompute_digest
-from coord.state.ttl_and_containers import reapable
-from coord.wire import requests as r
-from coord.wire.errors import ZooKeeperError
-from coord.wire.multi import MultiOperation, MultiRequest
-from coord.wire.numbers import UserAction
-from coord.wire.opcodes import EXCHANGES, OpCode
-from coord.wire.records import Acl, Id
+from coord.base.wire import requests as r
+from coord.base.wire.errors import ZooKeeperError
+from coord.base.wire.multi import MultiOperation, MultiRequest
+from coord.base.wire.numbers import UserAction
+from coord.base.wire.opcodes import EXCHANGES, OpCode
+from coord.base.wire.records import Acl, Id
+from coord.core.operations.sessions import AttachRequest
+from coord.core.state.passwords import SALT_BYTES, proof_of, salted
+from coord.core.state.permissions import SUPER, gathered
+from coord.core.state.tree import recompute_digest
+from coord.core.state.ttl_and_containers import reapable
 from tests.operations.server import (
     SETTINGS,
     TIME_MS,

@@ -5,13 +5,13 @@ The machine gets a small budget for each log entry, and its store counts the cal
 
 from collections import Counter
 
-from coord import jute
-from coord.operations import batch
-from coord.operations.machine import StateMachine
-from coord.operations.sessions import CountedRequest, Internal, SessionRequest
-from coord.operations.slices import Budget
-from coord.wire.multi import MultiOperation, MultiRequest
-from coord.wire.numbers import OpCode
+from coord.base import jute
+from coord.base.wire.multi import MultiOperation, MultiRequest
+from coord.base.wire.numbers import OpCode
+from coord.core.operations import batch
+from coord.core.operations.machine import StateMachine
+from coord.core.operations.sessions import CountedRequest, Internal, SessionRequest
+from coord.core.operations.slices import Budget
 from tests.operations.server import SETTINGS, TIME_MS, RecordingAudience, StrictStore, configuration
 from tests.operations.shell import MachineShell, read
 

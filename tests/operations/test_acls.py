@@ -2,12 +2,12 @@
 
 import attrs
 
-from coord.operations.login import Login
-from coord.state.passwords import digest_id
-from coord.state.permissions import SUPER
-from coord.wire.numbers import OpCode
-from coord.wire.records import Id
-from coord.wire.requests import SaslRequest
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.records import Id
+from coord.base.wire.requests import SaslRequest
+from coord.core.operations.login import Login
+from coord.core.state.passwords import digest_id
+from coord.core.state.permissions import SUPER
 from tests.operations.server import SETTINGS, grant
 from tests.operations.shell import MachineShell, answers
 

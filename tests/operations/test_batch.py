@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.operations import batch
+from coord.core.operations import batch
 
 
 @pytest.mark.parametrize(("replica", "start", "first"), [(1, 1, 1), (255, 2**32 - 1, 2**40)])

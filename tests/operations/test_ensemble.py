@@ -3,13 +3,13 @@
 import attrs
 import pytest
 
-from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
-from coord.operations.context import Backups
-from coord.operations.ensemble import configuration_text, server_line
-from coord.state.genesis import FORMAT_LEVEL
-from coord.wire.errors import NoAuth
-from coord.wire.numbers import OpCode
-from coord.wire.requests import EntriesReply, EntriesRequest, PingRequest, ReconfigRequest
+from coord.base.wire.errors import NoAuth
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.requests import EntriesReply, EntriesRequest, PingRequest, ReconfigRequest
+from coord.core.consensus.configuration import Configuration, EnsembleMember, MemberRole
+from coord.core.operations.context import Backups
+from coord.core.operations.ensemble import configuration_text, server_line
+from coord.core.state.genesis import FORMAT_LEVEL
 from tests.operations.server import (
     SETTINGS,
     TIME_MS,

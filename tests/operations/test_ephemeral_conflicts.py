@@ -3,8 +3,8 @@
 import attrs
 import pytest
 
-from coord.state.tree import DataTree
-from coord.state.undeleted_ephemerals import PARENTS_MAX
+from coord.core.state.tree import DataTree
+from coord.core.state.undeleted_ephemerals import PARENTS_MAX
 from tests.operations.server import SETTINGS, TIME_MS, configuration
 from tests.operations.slicing import LIMITS, QUOTA, SMALL, STATS, SlicingShell
 from tests.state.trees import check

@@ -7,11 +7,11 @@ The fields in `MAY_DIFFER` and `MAY_GROW`, such as counters, may change.
 
 import pytest
 
-from coord.operations.sessions import AttachRequest, Internal, UpgradeRequest
-from coord.state.sessions import BARRED, LOCAL_IDS, password_of
-from coord.state.store import Table
-from coord.state.tree import DataTree
-from coord.wire.errors import SessionExpired
+from coord.base.wire.errors import SessionExpired
+from coord.core.operations.sessions import AttachRequest, Internal, UpgradeRequest
+from coord.core.state.sessions import BARRED, LOCAL_IDS, password_of
+from coord.core.state.store import Table
+from coord.core.state.tree import DataTree
 from tests.operations.server import SETTINGS
 from tests.operations.slicing import LIMITS, QUOTA, STATS, SlicingShell
 from tests.state.trees import check

@@ -3,13 +3,13 @@
 import attrs
 import pytest
 
-from coord.operations.forgetting import KEPT_MS
-from coord.state.forget_marks import MARKS_MAX, ForgetMarks
-from coord.state.genesis import FORGET_LEVEL
-from coord.state.tree import DataTree, recompute_digest
-from coord.wire.errors import BadArguments, NoAuth, Unimplemented
-from coord.wire.numbers import OpCode
-from coord.wire.requests import ForgetRequest
+from coord.base.wire.errors import BadArguments, NoAuth, Unimplemented
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.requests import ForgetRequest
+from coord.core.operations.forgetting import KEPT_MS
+from coord.core.state.forget_marks import MARKS_MAX, ForgetMarks
+from coord.core.state.genesis import FORGET_LEVEL
+from coord.core.state.tree import DataTree, recompute_digest
 from tests.operations.server import SETTINGS
 from tests.operations.shell import MachineShell
 

@@ -7,9 +7,9 @@ import re
 
 import pytest
 
-from coord.operations.grant_advice import GrantAdvice
-from coord.state.access import TO_READ
-from coord.wire.records import Id
+from coord.base.wire.records import Id
+from coord.core.operations.grant_advice import GrantAdvice
+from coord.core.state.access import TO_READ
 from tests.operations.shell import MachineShell
 from tests.operations.teams import SECRET, TEAMS
 

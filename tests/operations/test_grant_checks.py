@@ -6,16 +6,16 @@ A *grant* is a user's right to read or write a subtree.
 import attrs
 import pytest
 
-from coord import jute
-from coord.operations import table
-from coord.operations.grant_checks import Grant
-from coord.state.permissions import SUPER
-from coord.state.tree import recompute_digest
-from coord.wire import requests as r
-from coord.wire import reservations
-from coord.wire.errors import NoAuth, ZooKeeperError
-from coord.wire.multi import MultiOperation, MultiRequest
-from coord.wire.numbers import OpCode
+from coord.base import jute
+from coord.base.wire import requests as r
+from coord.base.wire import reservations
+from coord.base.wire.errors import NoAuth, ZooKeeperError
+from coord.base.wire.multi import MultiOperation, MultiRequest
+from coord.base.wire.numbers import OpCode
+from coord.core.operations import table
+from coord.core.operations.grant_checks import Grant
+from coord.core.state.permissions import SUPER
+from coord.core.state.tree import recompute_digest
 from tests.operations.server import SETTINGS, error_of, grant
 from tests.operations.shell import OPEN, MachineShell, answers, user_change
 from tests.operations.teams import SECRET, TEAMS

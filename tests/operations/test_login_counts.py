@@ -1,8 +1,8 @@
 """Counting the sessions that have logged in with each password of a user."""
 
-from coord.operations.login_counts import ADDRESSES_MAX, LoginCounts
-from coord.state.access_rows import Password
-from coord.state.passwords import proven_id
+from coord.core.operations.login_counts import ADDRESSES_MAX, LoginCounts
+from coord.core.state.access_rows import Password
+from coord.core.state.passwords import proven_id
 from tests.replica.served import Served
 
 

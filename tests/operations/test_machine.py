@@ -9,19 +9,19 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from coord import jute
-from coord.operations import batch
-from coord.operations.context import Caller
-from coord.operations.machine import StateMachine
-from coord.operations.sessions import AttachRequest, Internal
-from coord.operations.table import ANSWERS, LAYOUTS
-from coord.state.dict_store import DictStore
-from coord.state.tree import recompute_digest
-from coord.wire import requests as r
-from coord.wire.errors import ZooKeeperError
-from coord.wire.multi import MultiOperation, MultiRequest
-from coord.wire.numbers import OpCode
-from coord.wire.records import Acl, Id
+from coord.base import jute
+from coord.base.wire import requests as r
+from coord.base.wire.errors import ZooKeeperError
+from coord.base.wire.multi import MultiOperation, MultiRequest
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.records import Acl, Id
+from coord.core.operations import batch
+from coord.core.operations.context import Caller
+from coord.core.operations.machine import StateMachine
+from coord.core.operations.sessions import AttachRequest, Internal
+from coord.core.operations.table import ANSWERS, LAYOUTS
+from coord.core.state.dict_store import DictStore
+from coord.core.state.tree import recompute_digest
 from tests.operations.server import ADDRESS, SETTINGS, TIME_MS, RecordingAudience, founded
 from tests.operations.shell import OPEN, MachineShell
 

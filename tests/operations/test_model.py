@@ -4,13 +4,13 @@ from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
-from coord import jute
-from coord.state.tree import recompute_digest
-from coord.state.ttl_and_containers import reapable
-from coord.wire import requests as r
-from coord.wire.errors import ZooKeeperError
-from coord.wire.multi import MultiOperation, MultiRequest
-from coord.wire.numbers import OpCode
+from coord.base import jute
+from coord.base.wire import requests as r
+from coord.base.wire.errors import ZooKeeperError
+from coord.base.wire.multi import MultiOperation, MultiRequest
+from coord.base.wire.numbers import OpCode
+from coord.core.state.tree import recompute_digest
+from coord.core.state.ttl_and_containers import reapable
 from tests.operations.server import LoneReplica
 from tests.operations.shell import OPEN
 from tests.simulation.model import Model

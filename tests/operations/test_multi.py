@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.wire.errors import MarshallingError
-from coord.wire.numbers import OpCode
+from coord.base.wire.errors import MarshallingError
+from coord.base.wire.numbers import OpCode
 from tests.operations.shell import MachineShell, answers
 
 WATCHED = "create /a; getw /a; lsw /; existsw /b; multi set /a y + create /b"

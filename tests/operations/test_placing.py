@@ -3,11 +3,11 @@
 import attrs
 import pytest
 
-from coord import jute
-from coord.state.tree import recompute_digest
-from coord.wire.numbers import OpCode
-from coord.wire.records import Acl, Id, StatRecord
-from coord.wire.requests import PlaceRequest
+from coord.base import jute
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.records import Acl, Id, StatRecord
+from coord.base.wire.requests import PlaceRequest
+from coord.core.state.tree import recompute_digest
 from tests.operations.server import SETTINGS, error_of
 from tests.operations.shell import OPEN, MachineShell
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.operations.queries import NAME_BYTES, SURPRISING_BYTES
-from coord.wire.errors import NoNode
-from coord.wire.numbers import OpCode
+from coord.base.wire.errors import NoNode
+from coord.base.wire.numbers import OpCode
+from coord.core.operations.queries import NAME_BYTES, SURPRISING_BYTES
 from tests.operations.shell import MachineShell, answers
 
 SECRET = "ip:9.9.9.9:31"  # an ACL that permits nothing to the tests' connections

@@ -5,17 +5,17 @@ from random import Random
 import attrs
 import pytest
 
-from coord import jute
-from coord.operations import batch
-from coord.operations.machine import StateMachine
-from coord.operations.sessions import Internal, ReapRequest
-from coord.state import record as znode
-from coord.state.paths import child_of
-from coord.state.store import Store
-from coord.state.tree import recompute_digest
-from coord.state.ttl_and_containers import reapable
-from coord.wire.multi import MultiOperation, MultiRequest
-from coord.wire.numbers import OpCode
+from coord.base import jute
+from coord.base.wire.multi import MultiOperation, MultiRequest
+from coord.base.wire.numbers import OpCode
+from coord.core.operations import batch
+from coord.core.operations.machine import StateMachine
+from coord.core.operations.sessions import Internal, ReapRequest
+from coord.core.state import record as znode
+from coord.core.state.paths import child_of
+from coord.core.state.store import Store
+from coord.core.state.tree import recompute_digest
+from coord.core.state.ttl_and_containers import reapable
 from tests.operations.quotas import LIMITS, QUOTA, STATS, limited
 from tests.operations.server import SETTINGS, TIME_MS, LoneReplica, RecordingAudience, configuration
 from tests.operations.shell import MachineShell, answers, read

@@ -3,10 +3,11 @@
 import attrs
 import pytest
 
-from coord import jute
-from coord.consensus.configuration import Configuration, MemberRole
-from coord.operations.ensemble import configuration_text
-from coord.operations.reconfiguration import (
+from coord.base import jute
+from coord.base.wire.requests import ASKS_FOR_SITES, AlterRequest, ReconfigRequest
+from coord.core.consensus.configuration import Configuration, MemberRole
+from coord.core.operations.ensemble import configuration_text
+from coord.core.operations.reconfiguration import (
     WrongChangeError,
     is_readable,
     moved,
@@ -16,9 +17,8 @@ from coord.operations.reconfiguration import (
     reported_settings,
     usual_election_port,
 )
-from coord.state.genesis import Settings
-from coord.state.sites import Sites
-from coord.wire.requests import ASKS_FOR_SITES, AlterRequest, ReconfigRequest
+from coord.core.state.genesis import Settings
+from coord.core.state.sites import Sites
 from tests.operations.server import SETTINGS, configuration
 
 THREE = Configuration.decode(configuration())

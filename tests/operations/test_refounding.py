@@ -2,11 +2,11 @@
 
 import pytest
 
-from coord.consensus.configuration import Configuration
-from coord.operations.machine import StateMachine
-from coord.operations.refounding import STAYS_AHEAD, ZXIDS_APART, refound
-from coord.state.dict_store import DictStore
-from coord.state.tree import DataTree
+from coord.core.consensus.configuration import Configuration
+from coord.core.operations.machine import StateMachine
+from coord.core.operations.refounding import STAYS_AHEAD, ZXIDS_APART, refound
+from coord.core.state.dict_store import DictStore
+from coord.core.state.tree import DataTree
 from tests.operations.server import TIME_MS, configuration
 from tests.operations.slicing import LIMITS, QUOTA, STATS, owning
 from tests.state.trees import check

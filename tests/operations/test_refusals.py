@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.operations import refusals
+from coord.core.operations import refusals
 from tests.operations.shell import MachineShell
 from tests.operations.teams import SECRET, TEAMS
 

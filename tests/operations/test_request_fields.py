@@ -7,17 +7,17 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from coord import jute
-from coord.operations.request_fields import PairLayout, RequestLayout
-from coord.operations.table import LAYOUTS, WRITES
-from coord.state.permissions import ACL_BYTES_MAX, AclList
-from coord.state.record import OPEN_ACL
-from coord.wire import requests as r
-from coord.wire.errors import InvalidAcl, MarshallingError, ZooKeeperError
-from coord.wire.multi import MultiOperation, MultiRequest
-from coord.wire.numbers import OpCode
-from coord.wire.opcodes import EXCHANGES
-from coord.wire.records import Acl, Id
+from coord.base import jute
+from coord.base.wire import requests as r
+from coord.base.wire.errors import InvalidAcl, MarshallingError, ZooKeeperError
+from coord.base.wire.multi import MultiOperation, MultiRequest
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.opcodes import EXCHANGES
+from coord.base.wire.records import Acl, Id
+from coord.core.operations.request_fields import PairLayout, RequestLayout
+from coord.core.operations.table import LAYOUTS, WRITES
+from coord.core.state.permissions import ACL_BYTES_MAX, AclList
+from coord.core.state.record import OPEN_ACL
 
 OPEN = (Acl(31, Id("world", "anyone")),)
 BOB = (Acl(1, Id("digest", "bob:x")), Acl(2, Id("auth", None)))

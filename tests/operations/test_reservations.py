@@ -6,20 +6,19 @@ from contextlib import suppress
 import attrs
 import pytest
 
-from coord import jute
-from coord.client import OPEN_ACL
-from coord.consensus.configuration import Configuration
-from coord.operations.machine import StateMachine
-from coord.operations.refounding import refound
-from coord.operations.reservations import BYTES_AT_ONCE, ENDED_AT_ONCE, STARTED_AT_ONCE
-from coord.state.store import Table
-from coord.state.tree import recompute_digest
-from coord.wire.errors import BadArguments, NoAuth, QuotaExceeded, Unimplemented, ZooKeeperError
-from coord.wire.multi import MultiOperation, MultiRequest
-from coord.wire.numbers import OpCode
-from coord.wire.records import Acl, Id
-from coord.wire.requests import CreateRequest, DeleteRequest, SetDataRequest
-from coord.wire.reservations import (
+from coord.base import jute
+from coord.base.wire.errors import (
+    BadArguments,
+    NoAuth,
+    QuotaExceeded,
+    Unimplemented,
+    ZooKeeperError,
+)
+from coord.base.wire.multi import MultiOperation, MultiRequest
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.records import Acl, Id
+from coord.base.wire.requests import CreateRequest, DeleteRequest, SetDataRequest
+from coord.base.wire.reservations import (
     Act,
     ChangeReservationRequest,
     GetReservationRequest,
@@ -28,6 +27,13 @@ from coord.wire.reservations import (
     owner_of,
     seal_of,
 )
+from coord.client import OPEN_ACL
+from coord.core.consensus.configuration import Configuration
+from coord.core.operations.machine import StateMachine
+from coord.core.operations.refounding import refound
+from coord.core.operations.reservations import BYTES_AT_ONCE, ENDED_AT_ONCE, STARTED_AT_ONCE
+from coord.core.state.store import Table
+from coord.core.state.tree import recompute_digest
 from tests.operations.reserving import Reserving
 from tests.operations.server import SETTINGS, TIME_MS, configuration
 

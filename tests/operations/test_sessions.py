@@ -3,9 +3,9 @@
 import attrs
 import pytest
 
-from coord.operations.sessions import Attached, AttachRequest
-from coord.state.sessions import LOCAL_IDS, password_of
-from coord.wire.errors import SessionExpired
+from coord.base.wire.errors import SessionExpired
+from coord.core.operations.sessions import Attached, AttachRequest
+from coord.core.state.sessions import LOCAL_IDS, password_of
 from tests.operations.server import SETTINGS, LoneReplica, MachineClient, error_of
 from tests.operations.shell import MachineShell
 

@@ -11,20 +11,24 @@ from collections import Counter
 import attrs
 import pytest
 
-from coord import jute
-from coord.operations import batch
-from coord.operations.multi import CHANGED_BYTES_MAX
-from coord.operations.sessions import (
+from coord.base import jute
+from coord.base.wire.errors import SessionExpired
+from coord.core.operations import batch
+from coord.core.operations.multi import CHANGED_BYTES_MAX
+from coord.core.operations.sessions import (
     AttachRequest,
     Internal,
     UpgradeRequest,
 )
-from coord.operations.slices import BUDGET, FEW_NAMES, SLICE_NAMES, SLICE_PATHS, Budget
-from coord.state.genesis import ATOMIC_SESSION_END_LEVEL, BOUNDED_ENTRIES_LEVEL, ROWS_BY_NAME_LEVEL
-from coord.state.store import Listing, Table
-from coord.state.tree import COUNTED_DEPTH, DataTree, recompute_digest
-from coord.state.ttl_and_containers import ROWS_MAX, reapable
-from coord.wire.errors import SessionExpired
+from coord.core.operations.slices import BUDGET, FEW_NAMES, SLICE_NAMES, SLICE_PATHS, Budget
+from coord.core.state.genesis import (
+    ATOMIC_SESSION_END_LEVEL,
+    BOUNDED_ENTRIES_LEVEL,
+    ROWS_BY_NAME_LEVEL,
+)
+from coord.core.state.store import Listing, Table
+from coord.core.state.tree import COUNTED_DEPTH, DataTree, recompute_digest
+from coord.core.state.ttl_and_containers import ROWS_MAX, reapable
 from tests.operations.server import SETTINGS, TIME_MS, RecordingAudience, StrictStore, configuration
 from tests.operations.shell import read
 from tests.operations.slicing import LIMITS, QUOTA, SMALL, STATS, SlicingShell, owning

@@ -1,16 +1,16 @@
-"""Which operations have a row in `coord.operations.table`, and what its lookups answer."""
+"""Which operations have a row in `coord.core.operations.table`, and what its lookups answer."""
 
 from collections import Counter
 
 import pytest
 
-from coord import jute
-from coord.operations import table
-from coord.operations.multi_read import MULTI_READ_LAYOUT
-from coord.operations.sessions import Internal
-from coord.wire.errors import Unimplemented
-from coord.wire.multi import READS, WRITES, MultiOperation, MultiRequest
-from coord.wire.opcodes import EXCHANGES, OpCode
+from coord.base import jute
+from coord.base.wire.errors import Unimplemented
+from coord.base.wire.multi import READS, WRITES, MultiOperation, MultiRequest
+from coord.base.wire.opcodes import EXCHANGES, OpCode
+from coord.core.operations import table
+from coord.core.operations.multi_read import MULTI_READ_LAYOUT
+from coord.core.operations.sessions import Internal
 from tests.operations.shell import MachineShell, read
 from tests.wire.recorded import INTERNAL
 

@@ -3,15 +3,15 @@
 import attrs
 import pytest
 
-from coord import jute
-from coord.operations import users
-from coord.operations.machine import StateMachine
-from coord.state.genesis import ACCESS_LEVEL
-from coord.state.passwords import digest_id
-from coord.state.store import Table
-from coord.wire import requests as r
-from coord.wire.errors import MarshallingError, Unimplemented
-from coord.wire.numbers import OpCode
+from coord.base import jute
+from coord.base.wire import requests as r
+from coord.base.wire.errors import MarshallingError, Unimplemented
+from coord.base.wire.numbers import OpCode
+from coord.core.operations import users
+from coord.core.operations.machine import StateMachine
+from coord.core.state.genesis import ACCESS_LEVEL
+from coord.core.state.passwords import digest_id
+from coord.core.state.store import Table
 from tests.operations.server import SETTINGS, error_of
 from tests.operations.shell import MachineShell, answers, user_change
 

@@ -2,11 +2,11 @@
 
 import pytest
 
-from coord import jute
-from coord.operations.slices import SLICE_PATHS
-from coord.wire.errors import MarshallingError
-from coord.wire.numbers import OpCode
-from coord.wire.requests import SetWatches2Request, SetWatchesRequest
+from coord.base import jute
+from coord.base.wire.errors import MarshallingError
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.requests import SetWatches2Request, SetWatchesRequest
+from coord.core.operations.slices import SLICE_PATHS
 from tests.operations.shell import MachineShell, answers
 
 PERSISTENT, RECURSIVE = 0, 1

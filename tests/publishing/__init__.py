@@ -1,1 +1,1 @@
-"""Tests of `coord.publishing`: how `coord config` copies files to znodes and back."""
+"""Tests of `coord.programs.publishing`: how `coord config` copies files to znodes and back."""

@@ -1,11 +1,16 @@
 """Writes and reads folders and subtrees, and runs `apply` and `fetch` on them."""
 
-from coord.publishing.applying import plan_apply, require_publishable, with_acls, with_parents
-from coord.publishing.drafts import drafted
-from coord.publishing.fetching import plan_fetch
-from coord.publishing.folder import read_folder
-from coord.publishing.subtree import read_subtree
-from coord.publishing.transactions import Headway, Transactions
+from coord.programs.publishing.applying import (
+    plan_apply,
+    require_publishable,
+    with_acls,
+    with_parents,
+)
+from coord.programs.publishing.drafts import drafted
+from coord.programs.publishing.fetching import plan_fetch
+from coord.programs.publishing.folder import read_folder
+from coord.programs.publishing.subtree import read_subtree
+from coord.programs.publishing.transactions import Headway, Transactions
 
 
 def write(folder, files):

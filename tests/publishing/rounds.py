@@ -20,9 +20,9 @@ from pathlib import Path
 
 import trio
 
-from coord.publishing.following import FolderFollower
-from coord.publishing.release_folder import SwitchedFolder
-from coord.wire.frames import FRAME_BYTES_MAX
+from coord.base.wire.frames import FRAME_BYTES_MAX
+from coord.programs.publishing.following import FolderFollower
+from coord.programs.publishing.release_folder import SwitchedFolder
 from tests.publishing.folders import files_in
 from tests.publishing.theatre import LATENCY_S, Fault, theatre
 

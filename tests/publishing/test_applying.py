@@ -5,16 +5,16 @@ import os
 import pytest
 import trio
 
+from coord.base.wire.numbers import OpCode
 from coord.client import Acl, ConnectionLoss, Id, OutcomeUnknown, Permission
-from coord.publishing.applying import with_acls
-from coord.publishing.edits import (
+from coord.programs.publishing.applying import with_acls
+from coord.programs.publishing.edits import (
     SENDS_MAX,
     ChangedMeanwhile,
     PublishError,
     ZnodeEdit,
     commit,
 )
-from coord.wire.numbers import OpCode
 from tests.client.conftest import autojump_clock, fake
 from tests.client.support.round_trips import RoundTrips
 from tests.publishing.folders import apply, data_below, fetch, files_in, planned, write

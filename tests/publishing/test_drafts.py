@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from coord.publishing import drafts
-from coord.publishing.drafts import discard_abandoned, drafted
-from coord.publishing.fetching import plan_fetch
-from coord.publishing.folder import read_folder
-from coord.publishing.subtree import read_subtree
+from coord.programs.publishing import drafts
+from coord.programs.publishing.drafts import discard_abandoned, drafted
+from coord.programs.publishing.fetching import plan_fetch
+from coord.programs.publishing.folder import read_folder
+from coord.programs.publishing.subtree import read_subtree
 from tests.client.conftest import autojump_clock, fake
 from tests.publishing.folders import carry_out, files_in, write
 

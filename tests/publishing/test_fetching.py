@@ -9,10 +9,10 @@ import shutil
 import pytest
 
 from coord.client import Acl, Id, Permission
-from coord.publishing.edits import ChangedMeanwhile, PublishError
-from coord.publishing.fetching import plan_fetch
-from coord.publishing.folder import ignored, read_folder, uncommitted, write_file
-from coord.publishing.subtree import read_subtree
+from coord.programs.publishing.edits import ChangedMeanwhile, PublishError
+from coord.programs.publishing.fetching import plan_fetch
+from coord.programs.publishing.folder import ignored, read_folder, uncommitted, write_file
+from coord.programs.publishing.subtree import read_subtree
 from tests.client.conftest import autojump_clock, fake
 from tests.publishing.folders import apply, carry_out, fetch, files_in, planned, write
 from tests.support.commands import committed, run

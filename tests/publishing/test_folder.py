@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.publishing.edits import PublishError
-from coord.publishing.folder import file_name, folded, read_folder
-from coord.wire.frames import FRAME_BYTES_MAX
+from coord.base.wire.frames import FRAME_BYTES_MAX
+from coord.programs.publishing.edits import PublishError
+from coord.programs.publishing.folder import file_name, folded, read_folder
 from tests.client.conftest import autojump_clock, fake
 from tests.publishing.folders import apply, data_below, fetch, planned, write
 

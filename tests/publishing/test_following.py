@@ -9,9 +9,9 @@ import trio
 
 from coord.client import Acl, Id, Permission
 from coord.client._settings.readers import watch_reports
-from coord.publishing.edits import PublishError
-from coord.publishing.following import FolderFollower
-from coord.publishing.release_folder import SwitchedFolder
+from coord.programs.publishing.edits import PublishError
+from coord.programs.publishing.following import FolderFollower
+from coord.programs.publishing.release_folder import SwitchedFolder
 from tests.publishing.folders import files_in
 
 

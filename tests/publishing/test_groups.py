@@ -3,9 +3,9 @@
 import pytest
 
 from coord.cli.znodes.config import config
-from coord.failover.rules.state import Election
-from coord.failover.znodes import encoded
-from coord.history.segments import Removed
+from coord.programs.failover.rules.state import Election
+from coord.programs.failover.znodes import encoded
+from coord.server.history.segments import Removed
 from tests.publishing.folders import files_in
 from tests.publishing.theatre import Fault, theatre
 

@@ -7,11 +7,11 @@ import trio
 
 from coord.cli.shell.nodes import parse_acl
 from coord.client import testing
-from coord.publishing import publication
-from coord.publishing.edits import ChangedMeanwhile
-from coord.publishing.folder import read_layers
-from coord.publishing.subtree import SubtreeCache
-from coord.publishing.transactions import Headway, Transactions
+from coord.programs.publishing import publication
+from coord.programs.publishing.edits import ChangedMeanwhile
+from coord.programs.publishing.folder import read_layers
+from coord.programs.publishing.subtree import SubtreeCache
+from coord.programs.publishing.transactions import Headway, Transactions
 from tests.publishing.folders import data_below, write
 
 

@@ -12,8 +12,8 @@ import trio
 from coord.client import testing
 from coord.client._settings.readers import reporting
 from coord.client._settings.releases import release_of
-from coord.publishing.reader_reports import OTHERS_S, await_readers, read_readers
-from coord.publishing.subtree import SubtreeCache, read_tree
+from coord.programs.publishing.reader_reports import OTHERS_S, await_readers, read_readers
+from coord.programs.publishing.subtree import SubtreeCache, read_tree
 from tests.publishing.folders import apply, fetch, files_in, write
 
 TIMEOUT_S = 60

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from coord.publishing.edits import PublishError
-from coord.publishing.release_folder import StraysError, SwitchedFolder
+from coord.programs.publishing.edits import PublishError
+from coord.programs.publishing.release_folder import StraysError, SwitchedFolder
 from tests.publishing.folders import files_in, write
 
 

@@ -3,9 +3,9 @@
 import pytest
 import trio
 
-from coord.publishing import edits
-from coord.publishing.following import FolderFollower
-from coord.publishing.reverts import subtree_revert
+from coord.programs.publishing import edits
+from coord.programs.publishing.following import FolderFollower
+from coord.programs.publishing.reverts import subtree_revert
 from tests.publishing.rounds import WrongError, play
 
 

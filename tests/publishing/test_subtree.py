@@ -3,12 +3,12 @@
 import pytest
 import trio
 
+from coord.base.wire.numbers import OpCode
 from coord.client import testing
 from coord.client._base.znodes import Nodes, Tree, new_marker
 from coord.client._znodes.exactly_once import PREFIX
-from coord.publishing.edits import ChangedMeanwhile, ZnodeEdit, require_unchanged
-from coord.publishing.subtree import read_subtree, subtree_of
-from coord.wire.numbers import OpCode
+from coord.programs.publishing.edits import ChangedMeanwhile, ZnodeEdit, require_unchanged
+from coord.programs.publishing.subtree import read_subtree, subtree_of
 from tests.client.conftest import autojump_clock, fake
 from tests.publishing.folders import apply, data_below, fetch, files_in
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.publishing.syntax import syntax_warnings
+from coord.programs.publishing.syntax import syntax_warnings
 
 
 @pytest.mark.parametrize(

@@ -24,17 +24,17 @@ import trio
 import trio.testing
 from click.testing import CliRunner
 
+from coord.base.wire.frames import FRAME_BYTES_MAX
+from coord.base.wire.numbers import OpCode
 from coord.cli.znodes.config import config
 from coord.cli.znodes.history import history
 from coord.client import testing
 from coord.client.testing.connections import ClientStream
-from coord.history.queries import Query, answer
-from coord.history.segments import FLEETING, LASTING, ShareWriter, append
-from coord.replica.driver_interface import ClientLimits, ReplicaSettings
-from coord.state.permissions import SUPER
-from coord.state.unwritten_changes import UnwrittenChanges
-from coord.wire.frames import FRAME_BYTES_MAX
-from coord.wire.numbers import OpCode
+from coord.core.replica.driver_interface import ClientLimits, ReplicaSettings
+from coord.core.state.permissions import SUPER
+from coord.core.state.unwritten_changes import UnwrittenChanges
+from coord.server.history.queries import Query, answer
+from coord.server.history.segments import FLEETING, LASTING, ShareWriter, append
 from tests.publishing.folders import data_below, write
 
 LATENCY_S = 0.002
@@ -242,11 +242,13 @@ def theatre(folder, seed=0, request_bytes_max=FRAME_BYTES_MAX):
     stage = Stage(folder)
     usual_send = ClientStream.send_all
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("coord.virtual.ensemble.ReplicaSettings", settings)
+        patch.setattr("coord.core.virtual.ensemble.ReplicaSettings", settings)
         patch.setattr("coord.cli.znodes.reviewing.run_connected", stage.run_connected)
         patch.setattr("coord.cli.znodes.history.kept_history", stage.kept_history)
-        patch.setattr("coord.publishing.folder.QUIET_S", 0)
-        patch.setattr("coord.publishing.release_folder.flush_file", lambda _descriptor: None)
+        patch.setattr("coord.programs.publishing.folder.QUIET_S", 0)
+        patch.setattr(
+            "coord.programs.publishing.release_folder.flush_file", lambda _descriptor: None
+        )
         patch.setattr(ClientStream, "send_all", send_all)
         patch.setattr(trio.to_thread, "run_sync", in_this_thread)
         thread = threading.Thread(target=stage.serve, args=(seed,), daemon=True)

@@ -1,1 +1,1 @@
-"""Tests of `coord.quorums`: the texts of quorum systems, their safety, and tolerated failures."""
+"""Tests of `coord.core.quorums`: quorum systems, their texts and safety, and tolerated failures."""

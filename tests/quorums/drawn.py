@@ -3,8 +3,8 @@
 from hypothesis import reject
 from hypothesis import strategies as st
 
-from coord.quorums import QuorumError, QuorumSystem, parse
-from coord.quorums.expression import Expression, Single, Threshold, choose
+from coord.core.quorums import QuorumError, QuorumSystem, parse
+from coord.core.quorums.expression import Expression, Single, Threshold, choose
 
 REPLICAS_MAX = 6
 

@@ -1,6 +1,6 @@
 """Voters in sites: their delays, and a simulated ensemble with those delays."""
 
-from coord.quorums.planning import Delays
+from coord.core.quorums.planning import Delays
 from tests.replica.ensemble import ServedEnsemble
 from tests.simulation.plan import Faults
 

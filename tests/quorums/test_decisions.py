@@ -1,4 +1,4 @@
-"""Tests `coord.quorums.decisions` against published examples and against brute force.
+"""Tests `coord.core.quorums.decisions` against published examples and against brute force.
 
 A *decision table* says which value each quorum has decided, or still may, in each round of
 consensus. The examples are from the talk and the paper of Howard and Mortier, who call a round a
@@ -12,8 +12,15 @@ from itertools import combinations, product
 
 import pytest
 
-from coord.quorums.decisions import NIL, QuorumTable, client_table, decided, decision_table, verdict
-from coord.quorums.expression import mask_of
+from coord.core.quorums.decisions import (
+    NIL,
+    QuorumTable,
+    client_table,
+    decided,
+    decision_table,
+    verdict,
+)
+from coord.core.quorums.expression import mask_of
 
 Report = tuple[int, str] | None
 """The epoch and value that a promising server has accepted last; None if it has accepted none."""

@@ -4,10 +4,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.quorums.expression import Expression, Single, Threshold, mask_of, replicas_of
-from coord.quorums.grammar import Tokens, read_expression
-from coord.quorums.intersection import TooManyQuorumsError, minimal_quorums, smallest_within
-from coord.quorums.system import lack
+from coord.core.quorums.expression import Expression, Single, Threshold, mask_of, replicas_of
+from coord.core.quorums.grammar import Tokens, read_expression
+from coord.core.quorums.intersection import TooManyQuorumsError, minimal_quorums, smallest_within
+from coord.core.quorums.system import lack
 from tests.quorums import drawn
 
 

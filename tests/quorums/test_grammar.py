@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.quorums import greatest_id, parse
-from coord.quorums.grammar import TEXT_MAX
+from coord.core.quorums import greatest_id, parse
+from coord.core.quorums.grammar import TEXT_MAX
 from tests.quorums.drawn import over, refusal
 
 SECONDS_MAX = 5.0

@@ -5,8 +5,8 @@ from itertools import product
 import pytest
 from hypothesis import given
 
-from coord.quorums import QuorumError, parse
-from coord.quorums.expression import mask_of
+from coord.core.quorums import QuorumError, parse
+from coord.core.quorums.expression import mask_of
 from tests.quorums import drawn
 from tests.quorums.drawn import over, refusal
 

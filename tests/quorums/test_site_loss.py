@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.quorums import parse
-from coord.quorums.site_loss import (
+from coord.core.quorums import parse
+from coord.core.quorums.site_loss import (
     SiteLoss,
     matters_only_with_leader,
     site_losses,

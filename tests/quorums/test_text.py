@@ -3,9 +3,9 @@
 import pytest
 from hypothesis import given
 
-from coord.quorums import Counting, QuorumError, parse
-from coord.quorums.expression import mask_of
-from coord.quorums.intersection import minimal_quorums
+from coord.core.quorums import Counting, QuorumError, parse
+from coord.core.quorums.expression import mask_of
+from coord.core.quorums.intersection import minimal_quorums
 from tests.quorums import drawn
 from tests.quorums.drawn import over, refusal
 

@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.quorums import parse
-from coord.quorums.system import joint
-from coord.quorums.tolerance import LiveVoters, remedy, shortage, spare, tolerance
+from coord.core.quorums import parse
+from coord.core.quorums.system import joint
+from coord.core.quorums.tolerance import LiveVoters, remedy, shortage, spare, tolerance
 from tests.quorums.drawn import systems
 
 FLEX = "simple L=4 R=2"

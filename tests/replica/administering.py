@@ -1,12 +1,12 @@
 """Helpers to send a super user's requests to one replica, and to fake the leader's reply."""
 
-from coord import jute
-from coord.replica.messages import ChangeReply
-from coord.state.passwords import SALTED_BYTES
-from coord.state.permissions import SUPER
-from coord.wire import requests as r
-from coord.wire.numbers import OpCode, UserAction
-from coord.wire.records import Id
+from coord.base import jute
+from coord.base.wire import requests as r
+from coord.base.wire.numbers import OpCode, UserAction
+from coord.base.wire.records import Id
+from coord.core.replica.messages import ChangeReply
+from coord.core.state.passwords import SALTED_BYTES
+from coord.core.state.permissions import SUPER
 
 ADD = r.ChangeUserRequest(UserAction.ADD, "shop", b"h" * SALTED_BYTES, "/a\n/b", "/shop")
 

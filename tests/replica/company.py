@@ -1,8 +1,8 @@
 """An in-memory ensemble with one user and its grants, for tests of access control."""
 
-from coord.state.sessions import BARRED
-from coord.wire import requests as r
-from coord.wire.numbers import OpCode
+from coord.base.wire import requests as r
+from coord.base.wire.numbers import OpCode
+from coord.core.state.sessions import BARRED
 from tests.operations.shell import user_change
 from tests.replica.ensemble import ServedEnsemble, WakingClient, superuser
 

@@ -35,4 +35,4 @@ def lagging_replicas_keep_their_clients(monkeypatch):
     A real replica also keeps them while writes are slow, so the guarantee that a session lasts for
     its timeout must hold at any lag.
     """
-    monkeypatch.setattr("coord.replica.lag.FAR_MS", 1 << 62)
+    monkeypatch.setattr("coord.core.replica.lag.FAR_MS", 1 << 62)

@@ -4,8 +4,8 @@ from typing import Any
 
 import attrs
 
-from coord.wire.opcodes import OpCode
-from coord.wire.requests import AuthRequest
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.requests import AuthRequest
 from tests.replica.served import ServedClient
 from tests.simulation.ensemble import SimulatedEnsemble
 from tests.simulation.replica_process import ReplicaProcess

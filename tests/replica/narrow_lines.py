@@ -9,13 +9,13 @@ them, as on real sockets.
 from functools import partial
 from typing import Any, NamedTuple
 
-from coord import jute
-from coord.consensus.settings import Limits
-from coord.status.admin_pages import page
-from coord.status.four_letter_words import answer
-from coord.status.status import Status
-from coord.wire.numbers import OpCode
-from coord.wire.records import ConnectRequest
+from coord.base import jute
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.records import ConnectRequest
+from coord.core.consensus.settings import Limits
+from coord.core.status.admin_pages import page
+from coord.core.status.four_letter_words import answer
+from coord.core.status.status import Status
 from tests.replica.ensemble import ServedEnsemble, WakingClient
 from tests.simulation.network import QueuedEnd, SimulatedNetwork
 

@@ -9,27 +9,27 @@ from typing import Any
 
 import pytest
 
-from coord import jute
-from coord.operations import batch
-from coord.operations.batch import encode_entry
-from coord.operations.machine import StateMachine
-from coord.operations.sessions import AttachRequest, Internal
-from coord.operations.slices import BUDGET, Budget
-from coord.replica.clients.connections import Connection
-from coord.replica.clients.leases import ReadBarriers, ReplicaLease
-from coord.replica.clients.origin import Origin
-from coord.replica.clients.outbox import NOWHERE
-from coord.replica.clients.replies import Replies
-from coord.replica.clients.requests import Clients
-from coord.replica.disk_reserve import DiskReserve
-from coord.replica.driver_interface import ClientLimits
-from coord.state.dict_store import DictStore
-from coord.state.genesis import FORMAT_LEVEL, Settings
-from coord.state.watches import WatchTable
-from coord.wire import requests as r
-from coord.wire.frames import FrameBuffer
-from coord.wire.opcodes import OpCode
-from coord.wire.records import Acl, ConnectRequest, ConnectResponse, Id
+from coord.base import jute
+from coord.base.wire import requests as r
+from coord.base.wire.frames import FrameBuffer
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.records import Acl, ConnectRequest, ConnectResponse, Id
+from coord.core.operations import batch
+from coord.core.operations.batch import encode_entry
+from coord.core.operations.machine import StateMachine
+from coord.core.operations.sessions import AttachRequest, Internal
+from coord.core.operations.slices import BUDGET, Budget
+from coord.core.replica.clients.connections import Connection
+from coord.core.replica.clients.leases import ReadBarriers, ReplicaLease
+from coord.core.replica.clients.origin import Origin
+from coord.core.replica.clients.outbox import NOWHERE
+from coord.core.replica.clients.replies import Replies
+from coord.core.replica.clients.requests import Clients
+from coord.core.replica.disk_reserve import DiskReserve
+from coord.core.replica.driver_interface import ClientLimits
+from coord.core.state.dict_store import DictStore
+from coord.core.state.genesis import FORMAT_LEVEL, Settings
+from coord.core.state.watches import WatchTable
 from tests.operations.server import configuration
 
 OPEN = (Acl(31, Id("world", "anyone")),)

@@ -4,9 +4,9 @@ from struct import pack
 
 import pytest
 
-from coord import jute
-from coord.wire import requests as r
-from coord.wire.numbers import OpCode, UserAction
+from coord.base import jute
+from coord.base.wire import requests as r
+from coord.base.wire.numbers import OpCode, UserAction
 from tests.replica.administering import ADD, alter, answer_as_leader, become_super
 
 AUTHOR = "access change: digest:ops at 10.0.0.1:999"

@@ -6,15 +6,15 @@ from typing import Any
 import attrs
 import pytest
 
-from coord.operations.table import LAYOUTS
-from coord.replica import audit
-from coord.replica.messages import ChangeReply
-from coord.state.permissions import SUPER, gathered
-from coord.wire import requests as r
-from coord.wire.multi import MultiOperation, MultiRequest
-from coord.wire.opcodes import OpCode
-from coord.wire.records import Acl, Id
-from coord.wire.reservations import Act, ChangeReservationRequest, ReserveRequest
+from coord.base.wire import requests as r
+from coord.base.wire.multi import MultiOperation, MultiRequest
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.records import Acl, Id
+from coord.base.wire.reservations import Act, ChangeReservationRequest, ReserveRequest
+from coord.core.operations.table import LAYOUTS
+from coord.core.replica import audit
+from coord.core.replica.messages import ChangeReply
+from coord.core.state.permissions import SUPER, gathered
 from tests.replica.administering import ADD, alter, answer_as_leader, become_super
 from tests.replica.served import OPEN, Served
 

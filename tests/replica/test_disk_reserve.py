@@ -5,14 +5,14 @@ from struct import pack
 
 import pytest
 
-from coord.replica.clients.memory_budget import BACKLOG_BYTES
-from coord.replica.disk_reserve import COPIES, MIB, RESERVE_BYTES, DiskReserve, Space
-from coord.replica.messages import Echo
-from coord.state.permissions import SUPER
-from coord.wire import requests as r
-from coord.wire.multi import MultiOperation, MultiRequest
-from coord.wire.numbers import OpCode
-from coord.wire.reservations import Act, ChangeReservationRequest, ReserveRequest
+from coord.base.wire import requests as r
+from coord.base.wire.multi import MultiOperation, MultiRequest
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.reservations import Act, ChangeReservationRequest, ReserveRequest
+from coord.core.replica.clients.memory_budget import BACKLOG_BYTES
+from coord.core.replica.disk_reserve import COPIES, MIB, RESERVE_BYTES, DiskReserve, Space
+from coord.core.replica.messages import Echo
+from coord.core.state.permissions import SUPER
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.served import OPEN, Served, ServedClient, limited
 

@@ -6,9 +6,9 @@ compares the replicas' fields with their values before, except those in `MAY_DIF
 
 import pytest
 
-from coord.replica.disk_reserve import MIB, Space
-from coord.wire.numbers import CreateFlag, OpCode
-from coord.wire.requests import ReconfigRequest
+from coord.base.wire.numbers import CreateFlag, OpCode
+from coord.base.wire.requests import ReconfigRequest
+from coord.core.replica.disk_reserve import MIB, Space
 from tests.replica.disk_space import ROOMY
 from tests.replica.ensemble import ServedEnsemble, superuser
 from tests.replica.served import ServedClient

@@ -3,9 +3,9 @@
 import attrs
 import pytest
 
-from coord.replica.idle import Idleness
-from coord.replica.messages import Echo
-from coord.wire.opcodes import OpCode
+from coord.base.wire.opcodes import OpCode
+from coord.core.replica.idle import Idleness
+from coord.core.replica.messages import Echo
 from tests.replica.ensemble import ServedEnsemble
 
 PING_XID = -2

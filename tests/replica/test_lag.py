@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.replica.lag import CALM_MS, STEP_MS, STEPS_KEPT, CommitTimes, Lag, WritePace
+from coord.core.replica.lag import CALM_MS, STEP_MS, STEPS_KEPT, CommitTimes, Lag, WritePace
 
 pytestmark = pytest.mark.short
 

@@ -5,14 +5,14 @@ from itertools import groupby
 
 import pytest
 
-from coord import jute
-from coord.status.diagnosis import NOT_SERVING, WELL, diagnose
-from coord.status.event_log import EventLog, Level
-from coord.status.four_letter_words import answer
-from coord.status.metrics import metrics
-from coord.status.status import Status
-from coord.wire.numbers import CreateFlag, OpCode
-from coord.wire.requests import AlterReply, AlterRequest, ReconfigRequest
+from coord.base import jute
+from coord.base.wire.numbers import CreateFlag, OpCode
+from coord.base.wire.requests import AlterReply, AlterRequest, ReconfigRequest
+from coord.core.status.diagnosis import NOT_SERVING, WELL, diagnose
+from coord.core.status.event_log import EventLog, Level
+from coord.core.status.four_letter_words import answer
+from coord.core.status.metrics import metrics
+from coord.core.status.status import Status
 from tests.replica.ensemble import superuser
 from tests.replica.narrow_lines import BURSTS, Burst, NarrowEnsemble
 from tests.status.rows import reports

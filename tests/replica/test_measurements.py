@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.replica.measurements import BOUNDS_MS, Latency, Measurements
+from coord.core.replica.measurements import BOUNDS_MS, Latency, Measurements
 
 
 @given(st.lists(st.integers(0, 100_000)))

@@ -3,13 +3,13 @@
 import attrs
 import pytest
 
-from coord import jute
-from coord.console.grants import identities_of
-from coord.operations.reconfiguration import WrongChangeError, next_configuration
-from coord.state.genesis import Settings
-from coord.state.passwords import digest_id
-from coord.wire.records import Id
-from coord.wire.requests import ReconfigRequest
+from coord.base import jute
+from coord.base.wire.records import Id
+from coord.base.wire.requests import ReconfigRequest
+from coord.core.console.grants import identities_of
+from coord.core.operations.reconfiguration import WrongChangeError, next_configuration
+from coord.core.state.genesis import Settings
+from coord.core.state.passwords import digest_id
 from tests.replica.ensemble import superuser
 from tests.replica.peers.reconfiguring import alter
 

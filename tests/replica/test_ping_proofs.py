@@ -1,4 +1,4 @@
-"""When a replica marks a ping's reply as a proof, by the rules of `coord.wire.pings`.
+"""When a replica marks a ping's reply as a proof, by the rules of `coord.base.wire.pings`.
 
 A *proof* tells a lock's holder what the reply to a sync would: that its session lives, and that it
 has missed no deletion of its znode.
@@ -9,11 +9,11 @@ from struct import pack
 import attrs
 import pytest
 
-from coord.replica.clients.requests import _restoring_watches
-from coord.state.genesis import PING_PROOFS_LEVEL
-from coord.wire.numbers import CreateFlag, OpCode, Xid
-from coord.wire.pings import NO_PROOF, PROOF, QUESTION
-from coord.wire.requests import DeleteRequest
+from coord.base.wire.numbers import CreateFlag, OpCode, Xid
+from coord.base.wire.pings import NO_PROOF, PROOF, QUESTION
+from coord.base.wire.requests import DeleteRequest
+from coord.core.replica.clients.requests import _restoring_watches
+from coord.core.state.genesis import PING_PROOFS_LEVEL
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.narrow_lines import BURSTS, NarrowEnsemble
 from tests.replica.served import limited

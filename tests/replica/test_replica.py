@@ -5,9 +5,10 @@ from contextlib import nullcontext
 import attrs
 import pytest
 
-from coord.operations.batch import encode_bundle
-from coord.replica.clients.origin import OvertakenError
-from coord.replica.messages import (
+from coord.base.wire.opcodes import OpCode
+from coord.core.operations.batch import encode_bundle
+from coord.core.replica.clients.origin import OvertakenError
+from coord.core.replica.messages import (
     BarrierRequest,
     Echo,
     Forward,
@@ -16,8 +17,7 @@ from coord.replica.messages import (
     RefusalGround,
     encode,
 )
-from coord.replica.peers import snapshot_transfers
-from coord.wire.opcodes import OpCode
+from coord.core.replica.peers import snapshot_transfers
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.peers.greetings import hello
 from tests.simulation import checkpoints
@@ -52,7 +52,7 @@ def test_a_barrier_that_is_asked_of_a_deposed_leader_does_no_harm(ensemble):
 
 
 def test_a_sync_sees_a_write_that_a_follower_answered_before_the_leader_committed_it(ensemble):
-    """Rule L6 of `coord.consensus.leader`: a read waits for what a follower may have committed.
+    """Rule L6 of `consensus.leader`: a read waits for what a follower may have committed.
 
     Here the leader receives the sync's barrier request before that follower's Ack.
     """

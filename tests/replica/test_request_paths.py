@@ -1,6 +1,6 @@
 """A setData or getData passes forward through the server's modules, and re-enters none.
 
-The modules of `coord.virtual`, which stand in for the driver here, are exempt.
+The modules of `coord.core.virtual`, which stand in for the driver here, are exempt.
 """
 
 import gc
@@ -11,12 +11,12 @@ from pathlib import Path
 
 import pytest
 
-from coord import jute
-from coord.driver.net.client_connections import ClientSocket
-from coord.driver.net.poller import Poller
-from coord.wire.frames import encode_frame
-from coord.wire.opcodes import OpCode
-from coord.wire.records import ConnectRequest
+from coord.base import jute
+from coord.base.wire.frames import encode_frame
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.records import ConnectRequest
+from coord.server.driver.net.client_connections import ClientSocket
+from coord.server.driver.net.poller import Poller
 from tests.support.frames import buffer, int32
 from tests.support.pages import ROOT
 from tests.support.timed_ensemble import PATH, Conditions, VirtualEnsemble, overwrite
@@ -29,7 +29,7 @@ class TracedCalls:
     """A profiler hook that records the calls into coord's source files.
 
     `callbacks` collects the calls that re-enter a file which is still on the stack. It leaves out
-    calls within one file, and calls into `coord.virtual`.
+    calls within one file, and calls into `coord.core.virtual`.
     """
 
     def __init__(self) -> None:
@@ -45,7 +45,7 @@ class TracedCalls:
         while caller is not None:
             callers += filter(None, [file_of(caller)])
             caller = caller.f_back
-        if file in callers[1:] and file != callers[0] and not file.startswith("virtual/"):
+        if file in callers[1:] and file != callers[0] and not file.startswith("core/virtual/"):
             self.callbacks.add(f"{callers[0]} -> {file}: {frame.f_code.co_qualname}")
 
 
@@ -102,6 +102,6 @@ def test_a_request_never_reenters_a_module_that_is_still_on_the_stack(sent):
 
 def test_neither_a_write_nor_its_reply_comes_back_to_the_files_that_took_the_request():
     calls = way_of(overwrite(1)).calls
-    later = calls[calls.index(("replica/clients/origin.py", "Origin.add")) :]
+    later = calls[calls.index(("core/replica/clients/origin.py", "Origin.add")) :]
     entered = {name for file, name in later if file.endswith(("/clients.py", "_connections.py"))}
     assert entered <= EACH_ROUND

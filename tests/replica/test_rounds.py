@@ -5,17 +5,17 @@ from contextlib import closing
 
 import pytest
 
-from coord import jute
-from coord.consensus.configuration import EnsembleMember, MemberRole
-from coord.consensus.settings import NodeSettings
-from coord.driver.disk.checkpointer import Checkpointer
-from coord.operations import batch
-from coord.replica.driver_interface import RecoveredState, ReplicaSettings
-from coord.replica.rounds import MARK_EVERY_MS, Rounds
-from coord.storage.log_file import read_mark
-from coord.storage.storage import Storage
-from coord.virtual.process import VirtualProcess
-from coord.wire.numbers import OpCode
+from coord.base import jute
+from coord.base.wire.numbers import OpCode
+from coord.core.consensus.configuration import EnsembleMember, MemberRole
+from coord.core.consensus.settings import NodeSettings
+from coord.core.operations import batch
+from coord.core.replica.driver_interface import RecoveredState, ReplicaSettings
+from coord.core.replica.rounds import MARK_EVERY_MS, Rounds
+from coord.core.virtual.process import VirtualProcess
+from coord.server.driver.disk.checkpointer import Checkpointer
+from coord.server.storage.log_file import read_mark
+from coord.server.storage.storage import Storage
 from tests.driver.disk.checkpoints import HeldJobs
 from tests.simulation.ensemble import NOBODY
 from tests.simulation.world import World

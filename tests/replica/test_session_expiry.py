@@ -6,13 +6,13 @@ from struct import unpack_from
 import attrs
 import pytest
 
-from coord.replica import session_reports
-from coord.replica.messages import Report
-from coord.replica.session_expiry import NOTES_MAX, SessionExpiry, WriteAges
-from coord.replica.session_reports import EXPIRED_AT_ONCE
-from coord.wire.opcodes import OpCode
-from coord.wire.requests import CreateRequest, CreateTtlRequest, DeleteRequest
-from coord.wire.reservations import ReserveRequest
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.requests import CreateRequest, CreateTtlRequest, DeleteRequest
+from coord.base.wire.reservations import ReserveRequest
+from coord.core.replica import session_reports
+from coord.core.replica.messages import Report
+from coord.core.replica.session_expiry import NOTES_MAX, SessionExpiry, WriteAges
+from coord.core.replica.session_reports import EXPIRED_AT_ONCE
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.served import OPEN, ServedClient
 

@@ -7,13 +7,13 @@ the end. Its lock must then become free, but not before the promise has ended.
 import attrs
 import pytest
 
-from coord import jute
-from coord.consensus.settings import Limits
-from coord.operations.sessions import Internal, SessionRequest
-from coord.replica.messages import Echo
-from coord.server import _settings_of
-from coord.wire.numbers import CreateFlag, OpCode
-from coord.wire.records import ConnectRequest
+from coord.base import jute
+from coord.base.wire.numbers import CreateFlag, OpCode
+from coord.base.wire.records import ConnectRequest
+from coord.core.consensus.settings import Limits
+from coord.core.operations.sessions import Internal, SessionRequest
+from coord.core.replica.messages import Echo
+from coord.server.main import _settings_of
 from tests.backups.restores import config
 from tests.replica.ensemble import ServedEnsemble, WakingClient
 

@@ -4,10 +4,10 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from coord.consensus.settings import Limits
-from coord.replica.messages import Padding, TrialRequest
-from coord.status.admin_pages import page
-from coord.status.status import ServerFacts, Status
+from coord.core.consensus.settings import Limits
+from coord.core.replica.messages import Padding, TrialRequest
+from coord.core.status.admin_pages import page
+from coord.core.status.status import ServerFacts, Status
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.narrow_lines import NarrowEnsemble
 from tests.replica.peers.placement.sites import Sites

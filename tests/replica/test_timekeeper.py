@@ -5,11 +5,11 @@ A reservation is a lock that lasts for a fixed time instead of for a session.
 
 import pytest
 
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.reservations import ReserveRequest
 from coord.client import OPEN_ACL
-from coord.replica.clients.origin import Origin
-from coord.replica.timekeeper import Timekeeper
-from coord.wire.numbers import OpCode
-from coord.wire.reservations import ReserveRequest
+from coord.core.replica.clients.origin import Origin
+from coord.core.replica.timekeeper import Timekeeper
 from tests.operations.reserving import Reserving
 from tests.replica.ensemble import ServedEnsemble
 
@@ -61,7 +61,7 @@ def test_a_new_leader_counts_the_time_it_observed_as_a_follower_toward_ttls():
 
 
 def test_an_idle_leader_deletes_a_batch_of_expired_reservations_in_every_tick(monkeypatch):
-    monkeypatch.setattr("coord.operations.reservations.ENDED_AT_ONCE", 1)
+    monkeypatch.setattr("coord.core.operations.reservations.ENDED_AT_ONCE", 1)
     ensemble = ServedEnsemble.led(3)
     client = ensemble.client(1)
     for number in range(100):

@@ -19,10 +19,10 @@ from functools import partial
 
 import attrs
 
-from coord.state.passwords import proof_of, salted
-from coord.wire.numbers import CreateFlag, OpCode, UserAction
-from coord.wire.records import Id
-from coord.wire.requests import ChangeUserRequest, CreateRequest
+from coord.base.wire.numbers import CreateFlag, OpCode, UserAction
+from coord.base.wire.records import Id
+from coord.base.wire.requests import ChangeUserRequest, CreateRequest
+from coord.core.state.passwords import proof_of, salted
 from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import require
 from tests.simulation.model import (

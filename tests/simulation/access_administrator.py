@@ -1,7 +1,7 @@
 """A super user who changes users, grants and the access mode while the ensemble serves."""
 
-from coord.wire.numbers import OpCode, UserAction
-from coord.wire.requests import ReconfigRequest
+from coord.base.wire.numbers import OpCode, UserAction
+from coord.base.wire.requests import ReconfigRequest
 from tests.simulation.access import READ, STEADY, WRITE, change_of
 from tests.simulation.administrator import CREDENTIAL
 from tests.simulation.client import SimulatedClient

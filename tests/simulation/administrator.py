@@ -11,13 +11,13 @@ from collections.abc import Iterator
 
 import attrs
 
-from coord.consensus.configuration import Configuration, MemberRole
-from coord.operations.reconfiguration import WrongChangeError, next_configuration
-from coord.quorums import QuorumError
-from coord.wire.connection import Reply
-from coord.wire.errors import BadArguments, BadVersion, NewConfigNoQuorum, ReconfigInProgress
-from coord.wire.numbers import OpCode
-from coord.wire.requests import ReconfigRequest
+from coord.base.wire.connection import Reply
+from coord.base.wire.errors import BadArguments, BadVersion, NewConfigNoQuorum, ReconfigInProgress
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.requests import ReconfigRequest
+from coord.core.consensus.configuration import Configuration, MemberRole
+from coord.core.operations.reconfiguration import WrongChangeError, next_configuration
+from coord.core.quorums import QuorumError
 from tests.simulation.client import SimulatedClient
 from tests.simulation.clock import MS
 from tests.simulation.history import Request

@@ -4,11 +4,11 @@ from collections.abc import Callable
 
 import attrs
 
-from coord.consensus.log import HardState, LogPosition
-from coord.replica.driver_interface import RecoveredState
-from coord.replica.peers.snapshot_transfers import TransferBrokenError
-from coord.replica.rounds_interface import Checkpoints
-from coord.state.store import Store
+from coord.core.consensus.log import HardState, LogPosition
+from coord.core.replica.driver_interface import RecoveredState
+from coord.core.replica.peers.snapshot_transfers import TransferBrokenError
+from coord.core.replica.rounds_interface import Checkpoints
+from coord.core.state.store import Store
 from tests.simulation.invariant_table import exercised
 from tests.simulation.logs import SimulatedLog
 from tests.simulation.tree_image import TreeImage

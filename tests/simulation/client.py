@@ -2,13 +2,13 @@
 
 from collections import deque
 
-from coord import jute
-from coord.state.permissions import digest_id
-from coord.wire.connection import ClientConnection, Notification, Reply
-from coord.wire.errors import AuthFailed
-from coord.wire.numbers import EventType, OpCode, Permission, Xid
-from coord.wire.records import ConnectRequest, ConnectResponse, Id
-from coord.wire.requests import AuthRequest, GetChildren2Reply, SetWatchesRequest
+from coord.base import jute
+from coord.base.wire.connection import ClientConnection, Notification, Reply
+from coord.base.wire.errors import AuthFailed
+from coord.base.wire.numbers import EventType, OpCode, Permission, Xid
+from coord.base.wire.records import ConnectRequest, ConnectResponse, Id
+from coord.base.wire.requests import AuthRequest, GetChildren2Reply, SetWatchesRequest
+from coord.core.state.permissions import digest_id
 from tests.simulation.access import EXIST, NOBODY, READ, logins_among
 from tests.simulation.clock import MS
 from tests.simulation.history import Request, Sent, promised_until_us

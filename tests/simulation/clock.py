@@ -1,6 +1,6 @@
 """The clocks that replicas read: the monotonic clock drifts, and the wall clock may jump."""
 
-from coord.virtual.timeline import Timeline
+from coord.core.virtual.timeline import Timeline
 
 MS = 1000
 """Microseconds in a millisecond; the simulation's timeline counts microseconds."""

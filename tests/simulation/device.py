@@ -22,7 +22,7 @@ from typing import Any
 import lmdb
 import pytest
 
-from coord.storage import lmdb_environment, recovery
+from coord.server.storage import lmdb_environment, recovery
 from tests.simulation.disk import Crash
 from tests.support.systems.stubs import LIKE
 

@@ -8,10 +8,10 @@ import random
 from collections import deque
 from collections.abc import Sequence
 
-from coord.consensus.effects import InstalledSnapshot, Persist
-from coord.consensus.log import LogEntry, LogPosition, follows, position_after
-from coord.storage.errors import DamagedEntry, DamagedTree, DiskFull
-from coord.virtual.disk import MemoryDisk
+from coord.core.consensus.effects import InstalledSnapshot, Persist
+from coord.core.consensus.log import LogEntry, LogPosition, follows, position_after
+from coord.core.virtual.disk import MemoryDisk
+from coord.server.storage.errors import DamagedEntry, DamagedTree, DiskFull
 from tests.simulation.invariants import require
 from tests.simulation.tree_image import TreeImage
 
@@ -171,7 +171,7 @@ class HostDisk(SimulatedDisk):
 
 
 class ReplicaDisk(HostDisk):
-    """A model of `coord.storage`, in memory: the log, and trees."""
+    """A model of `coord.server.storage`, in memory: the log, and trees."""
 
     def __init__(self, disk_id: int, first_start: int) -> None:
         super().__init__(disk_id)

@@ -7,11 +7,11 @@ from typing import Any
 
 import attrs
 
-from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
-from coord.consensus.log import EntryKind, LogEntry
-from coord.consensus.node import Node
-from coord.operations import batch
-from coord.wire.numbers import OpCode
+from coord.base.wire.numbers import OpCode
+from coord.core.consensus.configuration import Configuration, EnsembleMember, MemberRole
+from coord.core.consensus.log import EntryKind, LogEntry
+from coord.core.consensus.node import Node
+from coord.core.operations import batch
 from tests.simulation.invariants import require
 from tests.simulation.plan import SMALL, Faults, Plan
 from tests.simulation.world import World

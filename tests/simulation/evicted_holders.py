@@ -10,8 +10,8 @@ from contextlib import suppress
 import trio
 
 from coord import client
+from coord.base.wire.numbers import OpCode, UserAction
 from coord.client._base.errors import ReplyLost
-from coord.wire.numbers import OpCode, UserAction
 from tests.simulation.access import change_of, credential_of
 from tests.simulation.programs import Locking
 

@@ -17,7 +17,7 @@ import trio
 from coord import client
 from coord.client import asyncio as asyncio_client
 from coord.client._flavours.bridge import TrioThread
-from coord.virtual.timeline import Timeline
+from coord.core.virtual.timeline import Timeline
 
 SECOND = 1_000_000
 

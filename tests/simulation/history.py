@@ -44,17 +44,17 @@ from typing import Any
 
 import attrs
 
-from coord import jute
-from coord.consensus.configuration import Configuration
-from coord.consensus.log import EntryKind, LogEntry
-from coord.operations import batch, sessions
-from coord.operations.sessions import AttachRequest, ExpireRequest, Internal, UpgradeRequest
-from coord.state.genesis import Settings
-from coord.state.permissions import identities_of
-from coord.state.rows import listed_key
-from coord.state.sessions import BARRED, LOCAL_IDS
-from coord.wire.numbers import OpCode
-from coord.wire.records import Id
+from coord.base import jute
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.records import Id
+from coord.core.consensus.configuration import Configuration
+from coord.core.consensus.log import EntryKind, LogEntry
+from coord.core.operations import batch, sessions
+from coord.core.operations.sessions import AttachRequest, ExpireRequest, Internal, UpgradeRequest
+from coord.core.state.genesis import Settings
+from coord.core.state.permissions import identities_of
+from coord.core.state.rows import listed_key
+from coord.core.state.sessions import BARRED, LOCAL_IDS
 from tests.simulation.access import NOBODY, STEADY, WRITE, AccessHistory, Login, logins_among
 from tests.simulation.clock import DRIFT_PPM_MAX, MS
 from tests.simulation.invariant_table import exercised

@@ -3,8 +3,8 @@
 from collections.abc import Callable
 from typing import Any
 
-from coord.replica.peers.links import RemovedError
-from coord.storage.errors import DamagedEntry, DamagedTree, StorageError
+from coord.core.replica.peers.links import RemovedError
+from coord.server.storage.errors import DamagedEntry, DamagedTree, StorageError
 from tests.simulation.clock import DRIFT_PPM_MAX, MS, HostClock
 from tests.simulation.disk import Crash, ReplicaDisk
 from tests.simulation.invariants import require

@@ -38,13 +38,13 @@ that a leader confirms for a `sync`, like Raft's ReadIndex.
 from collections import Counter
 from struct import Struct
 
-from coord.consensus.configuration import Configuration
-from coord.consensus.effects import Persist
-from coord.consensus.epochs import owner_of
-from coord.consensus.log import EntryKind, LogEntry, LogPosition
-from coord.consensus.messages import Ack, Heartbeat, HeartbeatReply, Prepare, Promise
-from coord.consensus.role import RoleName
-from coord.replica.messages import BarrierReply, BarrierRequest, decode
+from coord.core.consensus.configuration import Configuration
+from coord.core.consensus.effects import Persist
+from coord.core.consensus.epochs import owner_of
+from coord.core.consensus.log import EntryKind, LogEntry, LogPosition
+from coord.core.consensus.messages import Ack, Heartbeat, HeartbeatReply, Prepare, Promise
+from coord.core.consensus.role import RoleName
+from coord.core.replica.messages import BarrierReply, BarrierRequest, decode
 from tests.simulation.invariant_table import exercised
 from tests.simulation.voter_disks import MemberDisk, VoterDisks
 

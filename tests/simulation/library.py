@@ -18,20 +18,20 @@ import attrs
 import pytest
 import trio
 
-from coord import jute
+from coord.base import jute
+from coord.base.wire.requests import IntroduceRequest
 from coord.client import Client
 from coord.client._flavours import bridge
 from coord.client._flavours.mailbox import Mailbox
 from coord.client._session import introduction
 from coord.client.testing.chance import decided_by
 from coord.client.testing.connections import ClientStream
-from coord.consensus.configuration import MemberRole
-from coord.consensus.log import EntryKind, LogEntry
-from coord.consensus.settings import Limits
-from coord.operations import recent_changes
-from coord.state.genesis import Settings
-from coord.storage import snapshots
-from coord.wire.requests import IntroduceRequest
+from coord.core.consensus.configuration import MemberRole
+from coord.core.consensus.log import EntryKind, LogEntry
+from coord.core.consensus.settings import Limits
+from coord.core.operations import recent_changes
+from coord.core.state.genesis import Settings
+from coord.server.storage import snapshots
 from tests.simulation import crashing_holders, lockouts, programs
 from tests.simulation.administrator import CREDENTIAL
 from tests.simulation.clock import MS

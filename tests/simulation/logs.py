@@ -4,8 +4,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
-from coord.consensus.effects import Persist
-from coord.replica.rounds_interface import WritableLog
+from coord.core.consensus.effects import Persist
+from coord.core.replica.rounds_interface import WritableLog
 from tests.simulation.clock import MS
 from tests.simulation.invariant_table import exercised
 

@@ -9,10 +9,10 @@ from struct import Struct
 
 import attrs
 
-from coord.wire.multi import MultiReply, MultiResult
-from coord.wire.numbers import CreateFlag, EventType, OpCode, Permission
-from coord.wire.records import Acl, Id
-from coord.wire.requests import ErrorReply
+from coord.base.wire.multi import MultiReply, MultiResult
+from coord.base.wire.numbers import CreateFlag, EventType, OpCode, Permission
+from coord.base.wire.records import Acl, Id
+from coord.base.wire.requests import ErrorReply
 
 BAD_ARGUMENTS = -8
 NO_NODE = -101

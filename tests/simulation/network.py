@@ -10,12 +10,12 @@ On a congested link, entries, forwarded writes and snapshots wait while control 
 from collections import defaultdict
 from itertools import product
 
-from coord.consensus.messages import MESSAGES
-from coord.consensus.propose_and_ack import Propose
-from coord.replica import messages as peer_messages
-from coord.replica.peers.pieces import BULK
-from coord.virtual.process import LinkEnd
-from coord.virtual.timeline import OrderedChannel
+from coord.core.consensus.messages import MESSAGES
+from coord.core.consensus.propose_and_ack import Propose
+from coord.core.replica import messages as peer_messages
+from coord.core.replica.peers.pieces import BULK
+from coord.core.virtual.process import LinkEnd
+from coord.core.virtual.timeline import OrderedChannel
 from tests.simulation.invariants import BARRIERS, SAID, require
 
 DIAL_AGAIN_US = 30_000

@@ -1,7 +1,7 @@
 """A simulated connection between a client and a replica: two byte streams with random delays."""
 
-from coord.virtual.process import ConnectionEnd
-from coord.virtual.timeline import OrderedChannel
+from coord.core.virtual.process import ConnectionEnd
+from coord.core.virtual.timeline import OrderedChannel
 from tests.simulation.history import Sent
 
 

@@ -5,9 +5,9 @@ from collections.abc import Sequence
 
 import attrs
 
-from coord.consensus.settings import Limits
-from coord.operations.slices import BUDGET, Budget
-from coord.quorums import Counting, QuorumError, parse
+from coord.core.consensus.settings import Limits
+from coord.core.operations.slices import BUDGET, Budget
+from coord.core.quorums import Counting, QuorumError, parse
 
 SMALL = Limits(
     message=1500, in_flight=4000, tail=2500, uncommitted=20_000, history=6000, apply=4000
@@ -208,7 +208,7 @@ class Plan:
     A real replica does that only for many watchers.
     """
     has_files: bool = False
-    """Whether replicas run the real `coord.storage` on simulated devices, not a model of it."""
+    """Whether replicas run the real storage on simulated devices, not a model of it."""
     sites: str = ""
     """The site of each replica as one letter, in the order of their ids, such as "AAB"."""
     leader_sites: str = ""

@@ -1,4 +1,4 @@
-"""The real `coord.storage` and `Checkpointer` under a simulated replica, on a simulated device.
+"""The real storage and `Checkpointer` under a simulated replica, on a simulated device.
 
 The disk model of `disk.py` runs beside the real log and records every write that was reported
 durable. The invariants read that model, and each start compares the real log with it:
@@ -16,14 +16,14 @@ from collections.abc import Callable, Sequence
 from math import inf
 from typing import Any
 
-from coord.consensus.effects import Persist
-from coord.consensus.log import LogPosition, position_after
-from coord.driver.disk.checkpointer import Checkpointer
-from coord.replica.driver_interface import RecoveredState
-from coord.replica.rounds_interface import Checkpoints
-from coord.state.store import Store
-from coord.storage.checkpoint import CHECKPOINT_LIMITS, CheckpointLimits
-from coord.storage.storage import Storage
+from coord.core.consensus.effects import Persist
+from coord.core.consensus.log import LogPosition, position_after
+from coord.core.replica.driver_interface import RecoveredState
+from coord.core.replica.rounds_interface import Checkpoints
+from coord.core.state.store import Store
+from coord.server.driver.disk.checkpointer import Checkpointer
+from coord.server.storage.checkpoint import CHECKPOINT_LIMITS, CheckpointLimits
+from coord.server.storage.storage import Storage
 from tests.simulation.device import Device
 from tests.simulation.disk import HostDisk
 from tests.simulation.invariant_table import exercised

@@ -6,14 +6,14 @@ oldest, which it has evicted (invariant 37 of `history`). /zookeeper/config is l
 
 from collections import defaultdict
 
-from coord import jute
+from coord.base import jute
+from coord.base.wire.numbers import EventType, OpCode, Permission
+from coord.base.wire.requests import ALL_OF_ZXID, ChangesReply, ChangesRequest
 from coord.client._base.znodes import read_znode
-from coord.history.visibility import path_and_ancestors
-from coord.operations.context import Caller
-from coord.operations.machine import StateMachine
-from coord.state.permissions import SUPER
-from coord.wire.numbers import EventType, OpCode, Permission
-from coord.wire.requests import ALL_OF_ZXID, ChangesReply, ChangesRequest
+from coord.core.operations.context import Caller
+from coord.core.operations.machine import StateMachine
+from coord.core.state.permissions import SUPER
+from coord.server.history.visibility import path_and_ancestors
 from tests.simulation.access import NOBODY, READ
 from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import require

@@ -1,17 +1,17 @@
 """A replica's process from start to end: the real replica and main loop, wired as in the server."""
 
-from coord import jute
-from coord.consensus.effects import Persist
-from coord.consensus.log import EntryKind
-from coord.consensus.settings import NodeSettings
-from coord.operations.batch import operation_at
-from coord.operations.machine import StateMachine
-from coord.operations.sessions import ExpireRequest, Internal
-from coord.replica.driver_interface import ClientLimits, ReplicaSettings
-from coord.replica.messages import MemberAddresses
-from coord.replica.rounds import Rounds
-from coord.state.store import Store
-from coord.virtual.process import VirtualProcess
+from coord.base import jute
+from coord.core.consensus.effects import Persist
+from coord.core.consensus.log import EntryKind
+from coord.core.consensus.settings import NodeSettings
+from coord.core.operations.batch import operation_at
+from coord.core.operations.machine import StateMachine
+from coord.core.operations.sessions import ExpireRequest, Internal
+from coord.core.replica.driver_interface import ClientLimits, ReplicaSettings
+from coord.core.replica.messages import MemberAddresses
+from coord.core.replica.rounds import Rounds
+from coord.core.state.store import Store
+from coord.core.virtual.process import VirtualProcess
 from tests.simulation.checkpoints import SimulatedCheckpoints
 from tests.simulation.disk import Crash
 from tests.simulation.invariant_table import exercised

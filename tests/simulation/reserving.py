@@ -24,17 +24,18 @@ from contextlib import asynccontextmanager, suppress
 import attrs
 import trio
 
-from coord import client, jute
-from coord.consensus.log import EntryKind, LogEntry
-from coord.operations import batch
-from coord.operations.context import Audience
-from coord.operations.machine import StateMachine
-from coord.quorums import parse
-from coord.state.dict_store import DictStore
-from coord.wire.locks.names import sort_names
-from coord.wire.numbers import EventType, OpCode
-from coord.wire.opcodes import EXCHANGES
-from coord.wire.reservations import ENDINGS, SIGN, Act, ReservationReply, ReserveRequest, Stage
+from coord import client
+from coord.base import jute
+from coord.base.wire.locks.names import sort_names
+from coord.base.wire.numbers import EventType, OpCode
+from coord.base.wire.opcodes import EXCHANGES
+from coord.base.wire.reservations import ENDINGS, SIGN, Act, ReservationReply, ReserveRequest, Stage
+from coord.core.consensus.log import EntryKind, LogEntry
+from coord.core.operations import batch
+from coord.core.operations.context import Audience
+from coord.core.operations.machine import StateMachine
+from coord.core.quorums import parse
+from coord.core.state.dict_store import DictStore
 from tests.simulation.clock import DRIFT_PPM_MAX, MS
 from tests.simulation.combinations import combined
 from tests.simulation.flavours import SECOND

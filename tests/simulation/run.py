@@ -2,8 +2,8 @@
 
 from hashlib import sha256
 
-from coord.state.paths import child_of
-from coord.state.record import STAT_SIZE
+from coord.core.state.paths import child_of
+from coord.core.state.record import STAT_SIZE
 from tests.simulation.faults import Nemesis
 from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import Violation, require

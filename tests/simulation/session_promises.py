@@ -8,9 +8,9 @@ from collections import defaultdict, deque
 from collections.abc import Iterator
 from struct import unpack_from
 
-from coord.operations.machine import StateMachine
-from coord.replica.bans import is_banned
-from coord.wire.numbers import OpCode
+from coord.base.wire.numbers import OpCode
+from coord.core.operations.machine import StateMachine
+from coord.core.replica.bans import is_banned
 from tests.simulation.history import WRITES
 
 PROMISING = {*WRITES, OpCode.PING, OpCode.SYNC}

@@ -6,8 +6,8 @@ These tests check that seeds draw each feature often, and run some seeds that ha
 
 import pytest
 
-from coord.consensus.node import Node
-from coord.replica.peers.links import Links
+from coord.core.consensus.node import Node
+from coord.core.replica.peers.links import Links
 from tests.simulation.combinations import COMBINATIONS
 from tests.simulation.device import needs_device
 from tests.simulation.invariant_table import exercised

@@ -6,7 +6,7 @@
 import attrs
 import pytest
 
-from coord.replica.clients import hidden_events
+from coord.core.replica.clients import hidden_events
 from tests.simulation.device import needs_device
 from tests.simulation.invariant_table import exercised
 from tests.simulation.library import PROGRAMS, LibraryRun

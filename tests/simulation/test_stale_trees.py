@@ -7,8 +7,8 @@ model and all invariants still apply.
 import attrs
 import pytest
 
-from coord.replica.peers.divergence import StateDiffersError
-from coord.state.store import SumCheck
+from coord.core.replica.peers.divergence import StateDiffersError
+from coord.core.state.store import SumCheck
 from tests.simulation.plan import Faults, Plan, draw_plan
 from tests.simulation.replica_process import ReplicaProcess
 from tests.simulation.run import Run

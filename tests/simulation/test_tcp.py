@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 import trio
 
-from coord.virtual.timeline import Timeline
+from coord.core.virtual.timeline import Timeline
 from tests.simulation.clock import MS
 from tests.simulation.flavours import SECOND, TimelineClock
 from tests.simulation.tcp import (

@@ -6,11 +6,11 @@ from zlib import crc32
 
 import attrs
 
-from coord.consensus.log import ORIGIN, LogPosition
-from coord.state.dict_store import DictStore
-from coord.state.paths import child_of
-from coord.state.store import Store, Table
-from coord.storage.errors import DamagedTree
+from coord.core.consensus.log import ORIGIN, LogPosition
+from coord.core.state.dict_store import DictStore
+from coord.core.state.paths import child_of
+from coord.core.state.store import Store, Table
+from coord.server.storage.errors import DamagedTree
 from tests.state.checksums import is_intact, is_row_intact
 
 _HEAD = Struct(">II")  # checksum, number of the chunk

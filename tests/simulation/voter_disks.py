@@ -4,9 +4,9 @@ from collections.abc import Iterator, Set
 
 import attrs
 
-from coord.consensus.configuration import Configuration, MemberRole
-from coord.quorums import QuorumSystem, parse
-from coord.quorums.expression import mask_of
+from coord.core.consensus.configuration import Configuration, MemberRole
+from coord.core.quorums import QuorumSystem, parse
+from coord.core.quorums.expression import mask_of
 
 MemberDisk = tuple[int, int]
 """A replica's id, and the id that its disk got when it was created."""

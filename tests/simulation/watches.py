@@ -5,9 +5,9 @@ That includes the events of setWatches after a reconnect (invariants 25 to 28 of
 
 from collections import Counter
 
-from coord.wire.connection import Notification
-from coord.wire.numbers import EventType, Permission
-from coord.wire.records import Acl, Id
+from coord.base.wire.connection import Notification
+from coord.base.wire.numbers import EventType, Permission
+from coord.base.wire.records import Acl, Id
 from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import Violation, require
 from tests.simulation.model import Model, ZnodeState, parent_of, permits

@@ -3,11 +3,11 @@
 import random
 from typing import Any
 
-from coord.state.permissions import digest_id
-from coord.wire import requests as r
-from coord.wire.multi import MultiOperation, MultiRequest
-from coord.wire.numbers import CreateFlag, OpCode, Permission
-from coord.wire.records import Acl, Id
+from coord.base.wire import requests as r
+from coord.base.wire.multi import MultiOperation, MultiRequest
+from coord.base.wire.numbers import CreateFlag, OpCode, Permission
+from coord.base.wire.records import Acl, Id
+from coord.core.state.permissions import digest_id
 from tests.simulation.model import ANYONE, OPEN
 
 USERS = (b"ann:1", b"bob:2")

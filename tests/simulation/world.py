@@ -6,14 +6,14 @@ from collections.abc import Callable
 
 import attrs
 
-from coord import jute
-from coord.consensus.configuration import EnsembleMember, MemberRole
-from coord.consensus.log import LogEntry
-from coord.quorums import parse
-from coord.state.genesis import FORMAT_LEVEL, Settings
-from coord.state.permissions import digest_id
-from coord.virtual.process import leader_among
-from coord.virtual.timeline import Timeline
+from coord.base import jute
+from coord.core.consensus.configuration import EnsembleMember, MemberRole
+from coord.core.consensus.log import LogEntry
+from coord.core.quorums import parse
+from coord.core.state.genesis import FORMAT_LEVEL, Settings
+from coord.core.state.permissions import digest_id
+from coord.core.virtual.process import leader_among
+from coord.core.virtual.timeline import Timeline
 from tests.simulation.access import STEADY
 from tests.simulation.access_administrator import TEAMS, AccessAdministrator
 from tests.simulation.administrator import CREDENTIAL, Administrator

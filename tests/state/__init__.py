@@ -1,1 +1,1 @@
-"""Tests of `coord.state`: the znode tree, its records and rows, permissions and watches."""
+"""Tests of `coord.core.state`: the znode tree, its records and rows, permissions and watches."""

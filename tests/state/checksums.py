@@ -2,8 +2,8 @@
 
 from zlib import crc32
 
-from coord.state import record as znode
-from coord.state import rows
+from coord.core.state import record as znode
+from coord.core.state import rows
 
 
 def is_intact(path, record):

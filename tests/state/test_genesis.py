@@ -2,15 +2,15 @@
 
 import pytest
 
-from coord import jute
-from coord.state import genesis
-from coord.state import record as znode
-from coord.state.dict_store import DictStore
-from coord.state.genesis import FORMAT_LEVEL, Settings
-from coord.state.permissions import READ_ACL
-from coord.state.record import OPEN_ACL
-from coord.state.store import Table
-from coord.state.tree import DataTree
+from coord.base import jute
+from coord.core.state import genesis
+from coord.core.state import record as znode
+from coord.core.state.dict_store import DictStore
+from coord.core.state.genesis import FORMAT_LEVEL, Settings
+from coord.core.state.permissions import READ_ACL
+from coord.core.state.record import OPEN_ACL
+from coord.core.state.store import Table
+from coord.core.state.tree import DataTree
 from tests.state.trees import SETTINGS, check, founded
 
 OLD = Settings(7, b"", b"", super_digest=None, ttl_nodes=False)

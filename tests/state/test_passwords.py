@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.state.passwords import algorithms_in, digest_id, guessed, hash_size, lockout
-from coord.state.permissions import SUPER, authenticate
+from coord.core.state.passwords import algorithms_in, digest_id, guessed, hash_size, lockout
+from coord.core.state.permissions import SUPER, authenticate
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.state.paths import child_of, is_name, is_path, last_slash, parent_of
+from coord.core.state.paths import child_of, is_name, is_path, last_slash, parent_of
 
 LEGAL = ["/", "/a", "/a/b", "/...", "/~", "/é", "/中", "/\ud7ff", "/豈", "/\uffef", "/.a", "/a."]
 ILLEGAL = [

@@ -4,12 +4,12 @@ from contextlib import nullcontext
 
 import pytest
 
-from coord import jute
-from coord.state import permissions, record
-from coord.state.permissions import ANYONE, READ_ACL, SUPER, fixed_acl
-from coord.state.record import OPEN_ACL, NodeKind, body_of, new_head, sealed
-from coord.wire.errors import AuthFailed, InvalidAcl
-from coord.wire.records import Acl, Id
+from coord.base import jute
+from coord.base.wire.errors import AuthFailed, InvalidAcl
+from coord.base.wire.records import Acl, Id
+from coord.core.state import permissions, record
+from coord.core.state.permissions import ANYONE, READ_ACL, SUPER, fixed_acl
+from coord.core.state.record import OPEN_ACL, NodeKind, body_of, new_head, sealed
 
 BOB = Id("digest", "bob:hash")
 SUPER_DIGEST = permissions.digest_id(b"root:secret")

@@ -2,8 +2,8 @@
 
 import tracemalloc
 
-from coord.state.recent_changes import RecentChanges
-from coord.wire.numbers import EventType
+from coord.base.wire.numbers import EventType
+from coord.core.state.recent_changes import RecentChanges
 
 
 def test_memory_is_bounded_with_the_largest_values():

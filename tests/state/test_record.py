@@ -8,11 +8,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from coord import jute
-from coord.state import record as znode
-from coord.state.permissions import READ_ACL
-from coord.state.record import OPEN_ACL, NodeKind, new_head, next_version, sealed
-from coord.wire.records import StatRecord
+from coord.base import jute
+from coord.base.wire.records import StatRecord
+from coord.core.state import record as znode
+from coord.core.state.permissions import READ_ACL
+from coord.core.state.record import OPEN_ACL, NodeKind, new_head, next_version, sealed
 from tests.state.checksums import is_intact
 from tests.state.trees import damaged
 

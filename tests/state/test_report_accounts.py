@@ -9,10 +9,10 @@ from random import Random
 import attrs
 import pytest
 
-from coord.operations.slices import tally
-from coord.state.report_accounts import BYTES_MAX, ZNODES_MAX
-from coord.state.store import Table
-from coord.state.tree import recompute_digest
+from coord.core.operations.slices import tally
+from coord.core.state.report_accounts import BYTES_MAX, ZNODES_MAX
+from coord.core.state.store import Table
+from coord.core.state.tree import recompute_digest
 from tests.operations.server import SETTINGS
 from tests.operations.shell import MachineShell
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.state import rows
-from coord.state.store import Table
+from coord.core.state import rows
+from coord.core.state.store import Table
 from tests.state.checksums import is_row_intact
 from tests.state.trees import damaged
 

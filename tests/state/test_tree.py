@@ -1,8 +1,8 @@
 """The tree keeps its counts, its indexes and its digest in step."""
 
-from coord.state.record import NodeKind
-from coord.state.store import Table
-from coord.state.tree import due_of
+from coord.core.state.record import NodeKind
+from coord.core.state.store import Table
+from coord.core.state.tree import due_of
 from tests.state.trees import check, create, delete, founded
 
 

@@ -1,7 +1,7 @@
 """Which containers and TTL znodes are due for deletion."""
 
-from coord.state.record import NodeKind
-from coord.state.ttl_and_containers import ROWS_MAX, is_reapable, reapable
+from coord.core.state.record import NodeKind
+from coord.core.state.ttl_and_containers import ROWS_MAX, is_reapable, reapable
 from tests.state.trees import create, delete, founded
 
 

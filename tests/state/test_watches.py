@@ -6,9 +6,9 @@ import weakref
 
 import pytest
 
-from coord.state.watches import FEW_WATCHERS, WATCH_BYTES, WatchKind, WatchTable
-from coord.wire.errors import QuotaExceeded
-from coord.wire.numbers import EventType, WatcherType
+from coord.base.wire.errors import QuotaExceeded
+from coord.base.wire.numbers import EventType, WatcherType
+from coord.core.state.watches import FEW_WATCHERS, WATCH_BYTES, WatchKind, WatchTable
 from tests.support.episodes import twice
 
 CREATED, DELETED = EventType.NODE_CREATED, EventType.NODE_DELETED

@@ -2,14 +2,14 @@
 
 from collections.abc import Iterator
 
-from coord.state import genesis, rows
-from coord.state import record as znode
-from coord.state.dict_store import DictStore
-from coord.state.genesis import FORMAT_LEVEL, Settings
-from coord.state.paths import parent_of
-from coord.state.record import OPEN_ACL, NodeKind, new_head
-from coord.state.store import Table
-from coord.state.tree import DataTree, recompute_digest
+from coord.core.state import genesis, rows
+from coord.core.state import record as znode
+from coord.core.state.dict_store import DictStore
+from coord.core.state.genesis import FORMAT_LEVEL, Settings
+from coord.core.state.paths import parent_of
+from coord.core.state.record import OPEN_ACL, NodeKind, new_head
+from coord.core.state.store import Table
+from coord.core.state.tree import DataTree, recompute_digest
 from tests.state.checksums import is_intact, is_row_intact
 
 SETTINGS = Settings(FORMAT_LEVEL, b"p" * 32, b"k" * 16, None, ttl_nodes=True)
@@ -46,7 +46,7 @@ def damaged(stored: bytes) -> Iterator[bytes]:
 
 
 def check(tree: DataTree) -> None:
-    """Check a tree's bookkeeping (the invariants of `coord.state.tree`) against a full scan.
+    """Check a tree's bookkeeping (the invariants of `coord.core.state.tree`) against a full scan.
 
     That covers the digest, the checksums, the counts of children and descendants, the table of
     ephemeral znodes, and the table of childless container and TTL znodes.

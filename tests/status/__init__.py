@@ -1,1 +1,1 @@
-"""Tests of `coord.status`: metrics, four-letter words, the event log and `coord status`."""
+"""Tests of `coord.core.status`: metrics, four-letter words, the event log and `coord status`."""

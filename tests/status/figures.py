@@ -4,10 +4,10 @@ import json
 
 import pytest
 
-from coord.replica.measurements import DiskUse, ProcessStats
-from coord.status.admin_pages import SYNONYMS, page
-from coord.status.four_letter_words import answer
-from coord.status.status import ServerFacts, Status
+from coord.core.replica.measurements import DiskUse, ProcessStats
+from coord.core.status.admin_pages import SYNONYMS, page
+from coord.core.status.four_letter_words import answer
+from coord.core.status.status import ServerFacts, Status
 from tests.console.steps import ended
 from tests.replica.ensemble import ServedEnsemble
 

@@ -3,10 +3,10 @@
 import re
 from collections.abc import Iterator
 
-from coord.replica.disk_reserve import MIB, Space
-from coord.status.admin_pages import page
-from coord.status.four_letter_words import answer
-from coord.status.status import ServerFacts, Status
+from coord.core.replica.disk_reserve import MIB, Space
+from coord.core.status.admin_pages import page
+from coord.core.status.four_letter_words import answer
+from coord.core.status.status import ServerFacts, Status
 from tests.replica.ensemble import ServedEnsemble
 
 TEXT_KEYS = {"version", "server_state", "peer_state"}

@@ -1,7 +1,7 @@
 """Builds replicas' status reports as dicts of strings, which a test can edit before parsing."""
 
-from coord.status.four_letter_words import answer
-from coord.status.report import Report, report_in
+from coord.core.status.four_letter_words import answer
+from coord.core.status.report import Report, report_in
 
 PORT_CLOSED = "Connection refused"
 """The value of "fault" in a status report that means that the replica's port is closed."""

@@ -4,11 +4,11 @@ import json
 
 import pytest
 
-from coord.status import admin_pages
-from coord.status.admin_pages import COMMANDS, SYNONYMS, page
-from coord.status.four_letter_words import NOT_SERVING, SLICED, WORDS
-from coord.status.metrics import FULL_VERSION
-from coord.status.status import Status
+from coord.core.status import admin_pages
+from coord.core.status.admin_pages import COMMANDS, SYNONYMS, page
+from coord.core.status.four_letter_words import NOT_SERVING, SLICED, WORDS
+from coord.core.status.metrics import FULL_VERSION
+from coord.core.status.status import Status
 from tests.replica.ensemble import ServedEnsemble
 from tests.status.figures import command, status, told
 

@@ -5,13 +5,13 @@ from types import SimpleNamespace
 import attrs
 import pytest
 
-from coord.replica.disk_reserve import MIB, SHORT_ENSEMBLE, Space
-from coord.replica.peers.links import TOO_OLD
-from coord.replica.peers.snapshot_transfers import Transfers
-from coord.state.genesis import FORMAT_LEVEL
-from coord.status import event_log
-from coord.status.event_log import HOPELESS, EventLog, Level, Line, Topic
-from coord.status.quorums import EMPTY, OUTSIDE, missing
+from coord.core.replica.disk_reserve import MIB, SHORT_ENSEMBLE, Space
+from coord.core.replica.peers.links import TOO_OLD
+from coord.core.replica.peers.snapshot_transfers import Transfers
+from coord.core.state.genesis import FORMAT_LEVEL
+from coord.core.status import event_log
+from coord.core.status.event_log import HOPELESS, EventLog, Level, Line, Topic
+from coord.core.status.quorums import EMPTY, OUTSIDE, missing
 from tests.replica.ensemble import ServedEnsemble
 
 INFO, WARNING, ERROR = Level.INFO, Level.WARNING, Level.ERROR

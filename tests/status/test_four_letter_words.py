@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
-from coord.operations.slices import SLICE_NAMES
-from coord.replica.disk_reserve import MIB, Space
-from coord.status.admin_pages import page
-from coord.status.four_letter_words import answer
-from coord.status.metrics import FULL_VERSION, figures, metrics
-from coord.status.status import Status
+from coord.core.operations.slices import SLICE_NAMES
+from coord.core.replica.disk_reserve import MIB, Space
+from coord.core.status.admin_pages import page
+from coord.core.status.four_letter_words import answer
+from coord.core.status.metrics import FULL_VERSION, figures, metrics
+from coord.core.status.status import Status
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.served import Served, ServedClient
 from tests.status.figures import command, status, told

@@ -5,10 +5,10 @@ import shutil
 
 import pytest
 
-from coord.status.admin_pages import page
-from coord.status.four_letter_words import answer
-from coord.status.metrics import metrics
-from coord.status.status import ServerFacts, Status
+from coord.core.status.admin_pages import page
+from coord.core.status.four_letter_words import answer
+from coord.core.status.metrics import metrics
+from coord.core.status.status import ServerFacts, Status
 from tests.replica.ensemble import ServedEnsemble
 from tests.status.figures import command, status, told
 from tests.status.moments import moments

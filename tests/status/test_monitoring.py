@@ -1,6 +1,6 @@
 """The counts of followers and pending syncs in `mntr`, as a Prometheus exporter reads them."""
 
-from coord.status.status import Status
+from coord.core.status.status import Status
 from tests.replica.ensemble import ServedEnsemble
 from tests.status.moments import answer_to, exporter, moments
 

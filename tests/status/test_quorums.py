@@ -5,10 +5,10 @@ from types import SimpleNamespace
 import pytest
 
 from coord.cli.ensemble.status_explain import uncommitted_slots, voted_slots
-from coord.status.diagnosis import diagnose
-from coord.status.four_letter_words import answer
-from coord.status.quorums import counted_voters, is_spare, missing, silent
-from coord.status.status import Status
+from coord.core.status.diagnosis import diagnose
+from coord.core.status.four_letter_words import answer
+from coord.core.status.quorums import counted_voters, is_spare, missing, silent
+from coord.core.status.status import Status
 from tests.replica.ensemble import ServedEnsemble
 from tests.status.moments import exported
 from tests.status.rows import reports

@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.status.report import Report, report_in
-from coord.status.status import ServerFacts, Status
+from coord.core.status.report import Report, report_in
+from coord.core.status.status import ServerFacts, Status
 from tests.replica.ensemble import ServedEnsemble
 from tests.status.rows import row_of
 

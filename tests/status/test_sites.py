@@ -2,10 +2,10 @@
 
 import pytest
 
-from coord.status.diagnosis import WELL, diagnose
-from coord.status.metrics import metrics
-from coord.status.sites import layout, leader_notes, loss_verdicts, round_trips_of, sites_of
-from coord.status.status import Status
+from coord.core.status.diagnosis import WELL, diagnose
+from coord.core.status.metrics import metrics
+from coord.core.status.sites import layout, leader_notes, loss_verdicts, round_trips_of, sites_of
+from coord.core.status.status import Status
 from tests.console.ensemble_view import shown_at
 from tests.replica.ensemble import ServedEnsemble
 from tests.status.rows import replica, reports

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from coord.status.diagnosis import WELL, diagnose
+from coord.core.status.diagnosis import WELL, diagnose
 from tests.status.rows import replica, reports
 
 

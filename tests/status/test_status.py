@@ -2,11 +2,11 @@
 
 import json
 
-from coord.status.admin_pages import page
-from coord.status.diagnosis import VOTER_LOST, WELL, diagnose
-from coord.status.four_letter_words import answer
-from coord.status.quorums import majority_lag
-from coord.status.status import Status
+from coord.core.status.admin_pages import page
+from coord.core.status.diagnosis import VOTER_LOST, WELL, diagnose
+from coord.core.status.four_letter_words import answer
+from coord.core.status.quorums import majority_lag
+from coord.core.status.status import Status
 from tests.replica.ensemble import ServedEnsemble
 from tests.status.moments import exported
 from tests.status.rows import reports, row_of

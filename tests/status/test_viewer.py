@@ -1,9 +1,9 @@
 """The access metrics, and which paths status pages show to a client without a login."""
 
-from coord.status.admin_pages import page
-from coord.status.status import Status
-from coord.status.viewer import HIDDEN, Viewer
-from coord.wire.numbers import UserAction
+from coord.base.wire.numbers import UserAction
+from coord.core.status.admin_pages import page
+from coord.core.status.status import Status
+from coord.core.status.viewer import HIDDEN, Viewer
 from tests.console.teams import TwoTeams
 from tests.status.moments import answer_to
 

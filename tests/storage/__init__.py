@@ -1,1 +1,1 @@
-"""Tests of `coord.storage`, the log and tree on disk, also under power cuts and corruption."""
+"""Tests of `coord.server.storage`, the log and tree on disk, also under power cuts and damage."""

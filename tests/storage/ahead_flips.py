@@ -15,16 +15,16 @@ from pathlib import Path
 from struct import unpack_from
 from tempfile import TemporaryDirectory
 
-from coord import jute
-from coord.consensus.configuration import EnsembleMember, MemberRole
-from coord.consensus.settings import NodeSettings
-from coord.driver.disk.checkpointer import Checkpointer
-from coord.replica.driver_interface import RecoveredState, ReplicaSettings
-from coord.replica.replica import Replica
-from coord.storage import write_ahead
-from coord.storage.errors import DamagedLog
-from coord.storage.storage import Storage
-from coord.storage.write_ahead import AHEAD, PAGE_BYTES
+from coord.base import jute
+from coord.core.consensus.configuration import EnsembleMember, MemberRole
+from coord.core.consensus.settings import NodeSettings
+from coord.core.replica.driver_interface import RecoveredState, ReplicaSettings
+from coord.core.replica.replica import Replica
+from coord.server.driver.disk.checkpointer import Checkpointer
+from coord.server.storage import write_ahead
+from coord.server.storage.errors import DamagedLog
+from coord.server.storage.storage import Storage
+from coord.server.storage.write_ahead import AHEAD, PAGE_BYTES
 from tests.operations.server import SETTINGS
 from tests.replica.served import ServedClient
 from tests.support.runs import options

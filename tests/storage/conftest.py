@@ -4,8 +4,8 @@ from functools import partial
 
 import pytest
 
-from coord.storage.storage import Storage
-from coord.storage.tree import TreeStore
+from coord.server.storage.storage import Storage
+from coord.server.storage.tree import TreeStore
 from tests.storage.samples import opened_log
 
 

@@ -14,11 +14,11 @@ import tempfile
 from collections import Counter
 from pathlib import Path
 
-from coord.backups.catch_up import write_checkpoint
-from coord.consensus.log import HardState, position_after
-from coord.storage.errors import Damaged
-from coord.storage.storage import Storage
-from coord.storage.write_ahead import AHEAD
+from coord.core.consensus.log import HardState, position_after
+from coord.server.backups.catch_up import write_checkpoint
+from coord.server.storage.errors import Damaged
+from coord.server.storage.storage import Storage
+from coord.server.storage.write_ahead import AHEAD
 from tests.storage.samples import everything, fill, history, persist, plant
 
 ENTRIES, FLUSHED, COMMITTED = 300, 120, 240

@@ -18,11 +18,11 @@ from tempfile import TemporaryDirectory
 
 import attrs
 
-from coord.consensus.log import HardState, LogPosition, position_after
-from coord.storage import write_ahead
-from coord.storage.log_file import FLUSHED, LARGE_BYTES
-from coord.storage.recovery import open_log
-from coord.storage.write_ahead import AHEAD
+from coord.core.consensus.log import HardState, LogPosition, position_after
+from coord.server.storage import write_ahead
+from coord.server.storage.log_file import FLUSHED, LARGE_BYTES
+from coord.server.storage.recovery import open_log
+from coord.server.storage.write_ahead import AHEAD
 from tests.storage.samples import history, opened_log, persist, snapshot_named, write_without_flush
 
 PAGE = 4096

@@ -9,17 +9,17 @@ from tempfile import TemporaryDirectory
 
 import lmdb
 
-from coord.backups import catch_up
-from coord.consensus import log
-from coord.consensus.configuration import Configuration
-from coord.consensus.effects import InstalledSnapshot, Persist
-from coord.consensus.log import HardState, LogEntry, LogPosition
-from coord.state.store import PATH_KEY, Store, Table
-from coord.storage.checkpoint import CheckpointWriter
-from coord.storage.folder import DataFolder
-from coord.storage.log import DurableLog
-from coord.storage.recovery import open_log
-from coord.storage.tree import TreeStore
+from coord.core.consensus import log
+from coord.core.consensus.configuration import Configuration
+from coord.core.consensus.effects import InstalledSnapshot, Persist
+from coord.core.consensus.log import HardState, LogEntry, LogPosition
+from coord.core.state.store import PATH_KEY, Store, Table
+from coord.server.backups import catch_up
+from coord.server.storage.checkpoint import CheckpointWriter
+from coord.server.storage.folder import DataFolder
+from coord.server.storage.log import DurableLog
+from coord.server.storage.recovery import open_log
+from coord.server.storage.tree import TreeStore
 
 Everything = tuple[dict[bytes, bytes], dict[Table, list[tuple[bytes, bytes]]]]
 

@@ -7,15 +7,15 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
-from coord.backups.catch_up import write_checkpoint
-from coord.consensus.configuration import Configuration
-from coord.consensus.effects import Persist
-from coord.consensus.log import EntryKind, HardState, LogPosition, make_entry, position_after
-from coord.operations.machine import StateMachine
-from coord.state.genesis import Settings
-from coord.state.record import HEAD_AT, sealed
-from coord.storage.storage import Storage
-from coord.storage.tree import TreeStore
+from coord.core.consensus.configuration import Configuration
+from coord.core.consensus.effects import Persist
+from coord.core.consensus.log import EntryKind, HardState, LogPosition, make_entry, position_after
+from coord.core.operations.machine import StateMachine
+from coord.core.state.genesis import Settings
+from coord.core.state.record import HEAD_AT, sealed
+from coord.server.backups.catch_up import write_checkpoint
+from coord.server.storage.storage import Storage
+from coord.server.storage.tree import TreeStore
 from tests.operations.server import SETTINGS, TIME_MS, configuration
 from tests.operations.shell import MachineShell
 

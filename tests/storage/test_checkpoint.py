@@ -5,13 +5,13 @@ import tracemalloc
 
 import pytest
 
-from coord.backups.catch_up import finish_checkpoint
-from coord.consensus.log import LogPosition
-from coord.state.dict_store import DictStore
-from coord.state.store import Table
-from coord.storage.checkpoint import CheckpointLimits, read_journal
-from coord.storage.errors import DamagedTree, DiskFull, StorageFailed
-from coord.storage.tree import TreeStore
+from coord.core.consensus.log import LogPosition
+from coord.core.state.dict_store import DictStore
+from coord.core.state.store import Table
+from coord.server.backups.catch_up import finish_checkpoint
+from coord.server.storage.checkpoint import CheckpointLimits, read_journal
+from coord.server.storage.errors import DamagedTree, DiskFull, StorageFailed
+from coord.server.storage.tree import TreeStore
 from tests.storage.samples import begin_flush, everything, fill, flip_bit, flush_all
 
 SMALL = CheckpointLimits(pages=0, records=30, step_bytes=3000, turn=4)

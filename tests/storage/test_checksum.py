@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.storage.checksum import verified, with_checksum
+from coord.server.storage.checksum import verified, with_checksum
 
 
 @given(

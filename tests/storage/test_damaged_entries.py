@@ -4,11 +4,11 @@ from contextlib import closing
 
 import pytest
 
-from coord.backups.catch_up import write_checkpoint
-from coord.consensus.log import HardState, LogPosition, position_after
-from coord.storage.errors import DamagedEntry
-from coord.storage.log_file import LogFile
-from coord.storage.storage import Storage
+from coord.core.consensus.log import HardState, LogPosition, position_after
+from coord.server.backups.catch_up import write_checkpoint
+from coord.server.storage.errors import DamagedEntry
+from coord.server.storage.log_file import LogFile
+from coord.server.storage.storage import Storage
 from tests.storage.samples import history, persist, plant, spoil
 
 ENTRIES = history(10)
@@ -81,7 +81,7 @@ def test_damage_that_the_tree_covers_is_dropped_with_all_before_it(path, start):
 
 
 def test_a_log_is_trimmed_past_damage_that_the_tree_covers(path, start, monkeypatch):
-    monkeypatch.setattr("coord.storage.log.TRIM_MAX", 2)
+    monkeypatch.setattr("coord.server.storage.log.TRIM_MAX", 2)
     spoil(path, 2)
     log = start(may_lack_tree=True).log
     log.write([], trim_to=3)

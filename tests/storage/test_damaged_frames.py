@@ -10,12 +10,12 @@ import shutil
 import attrs
 import pytest
 
-from coord.backups.catch_up import write_checkpoint
-from coord.consensus.log import HardState, VoteState, position_after
-from coord.storage.errors import DamagedEntry, DamagedLog, StorageFailed
-from coord.storage.lmdb_environment import Environment
-from coord.storage.log_file import FLUSHED, LARGE_BYTES, FlushMark
-from coord.storage.write_ahead import AHEAD, PAGE_BYTES
+from coord.core.consensus.log import HardState, VoteState, position_after
+from coord.server.backups.catch_up import write_checkpoint
+from coord.server.storage.errors import DamagedEntry, DamagedLog, StorageFailed
+from coord.server.storage.lmdb_environment import Environment
+from coord.server.storage.log_file import FLUSHED, LARGE_BYTES, FlushMark
+from coord.server.storage.write_ahead import AHEAD, PAGE_BYTES
 from tests.storage import ahead_flips
 from tests.storage.samples import begin_frames, flip_bit, history, persist, plant
 

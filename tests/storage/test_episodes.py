@@ -9,15 +9,15 @@ import os
 
 import pytest
 
-from coord.backups.backup_file import Backup
-from coord.backups.followed_backup import FollowedWriter, GapError, stretches_in
-from coord.backups.followed_scrub import READ_AGAIN_S, FollowedScrub
-from coord.consensus.log import HardState, position_after
-from coord.storage import snapshots, write_ahead
-from coord.storage.checkpoint import CheckpointLimits
-from coord.storage.errors import SnapshotError, TransferExpired
-from coord.storage.log_file import LARGE_BYTES
-from coord.storage.snapshots import IDLE_SECONDS_MAX, SnapshotReader
+from coord.core.consensus.log import HardState, position_after
+from coord.server.backups.backup_file import Backup
+from coord.server.backups.followed_backup import FollowedWriter, GapError, stretches_in
+from coord.server.backups.followed_scrub import READ_AGAIN_S, FollowedScrub
+from coord.server.storage import snapshots, write_ahead
+from coord.server.storage.checkpoint import CheckpointLimits
+from coord.server.storage.errors import SnapshotError, TransferExpired
+from coord.server.storage.log_file import LARGE_BYTES
+from coord.server.storage.snapshots import IDLE_SECONDS_MAX, SnapshotReader
 from tests.backups.followed import Followed
 from tests.storage.samples import (
     begin_frames,

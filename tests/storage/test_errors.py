@@ -8,12 +8,18 @@ from contextlib import closing
 import lmdb
 import pytest
 
-from coord.storage import lmdb_environment, log_file
-from coord.storage.errors import DamagedLog, DamagedTree, DataFolderError, DiskFull, StorageFailed
-from coord.storage.folder import IDENTITY, DataFolder
-from coord.storage.lmdb_environment import DATA, Environment, failure
-from coord.storage.log_file import FlushMark
-from coord.storage.snapshots import SnapshotWriter
+from coord.server.storage import lmdb_environment, log_file
+from coord.server.storage.errors import (
+    DamagedLog,
+    DamagedTree,
+    DataFolderError,
+    DiskFull,
+    StorageFailed,
+)
+from coord.server.storage.folder import IDENTITY, DataFolder
+from coord.server.storage.lmdb_environment import DATA, Environment, failure
+from coord.server.storage.log_file import FlushMark
+from coord.server.storage.snapshots import SnapshotWriter
 from tests.storage.samples import begin_frames, files_up_to, history, persist
 
 ENTRIES = history(3)
@@ -45,7 +51,7 @@ def opened(path, map_bytes=1 << 30):
 )
 def test_a_file_that_cannot_be_opened_is_a_storage_error(tmp_path, monkeypatch, error, wanted):
     monkeypatch.setattr(lmdb, "open", raising(error))
-    monkeypatch.setattr("coord.storage.lmdb_environment.free_bytes", lambda _: 1 << 40)
+    monkeypatch.setattr("coord.server.storage.lmdb_environment.free_bytes", lambda _: 1 << 40)
     with pytest.raises(wanted) as raised:
         opened(tmp_path)
     assert raised.type is wanted
@@ -82,7 +88,7 @@ def test_a_library_without_lmdb_0_9_is_refused(tmp_path, monkeypatch, version):
 
 def test_an_identity_that_cannot_be_read_or_written_is_a_storage_error(tmp_path, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr("coord.storage.lmdb_environment.flush_file", failing_with(errno.EROFS))
+        patch.setattr("coord.server.storage.lmdb_environment.flush_file", failing_with(errno.EROFS))
         with pytest.raises(DataFolderError, match="cannot be written: Read-only"):
             DataFolder(tmp_path, 1)
     (tmp_path / IDENTITY).mkdir()
@@ -91,7 +97,7 @@ def test_an_identity_that_cannot_be_read_or_written_is_a_storage_error(tmp_path,
 
 
 def test_a_file_system_without_locks_is_not_called_in_use(tmp_path, monkeypatch):
-    monkeypatch.setattr("coord.host.unix.flock", failing_with(errno.ENOLCK))
+    monkeypatch.setattr("coord.base.host.unix.flock", failing_with(errno.ENOLCK))
     with pytest.raises(DataFolderError, match="cannot be used: No locks"):
         DataFolder(tmp_path, 1)
 
@@ -128,7 +134,7 @@ def test_a_short_write_of_the_write_ahead_file_is_a_full_disk(open_log, monkeypa
 
 @pytest.mark.parametrize("count", [0, 1], ids=["a record", "an entry"])
 def test_a_full_map_of_the_log_is_a_storage_error(open_log, monkeypatch, count):
-    monkeypatch.setattr("coord.storage.recovery.MAP_BYTES", 1 << 20)
+    monkeypatch.setattr("coord.server.storage.recovery.MAP_BYTES", 1 << 20)
     log = open_log()
     log.write([persist(ENTRIES[0])])
     large = history(2, size=2 << 20)[1:] * count
@@ -137,7 +143,7 @@ def test_a_full_map_of_the_log_is_a_storage_error(open_log, monkeypatch, count):
 
 
 def test_a_full_map_of_a_received_tree_is_a_storage_error(tmp_path, monkeypatch):
-    monkeypatch.setattr("coord.storage.snapshots.MAP_BYTES", 1 << 20)
+    monkeypatch.setattr("coord.server.storage.snapshots.MAP_BYTES", 1 << 20)
     target = SnapshotWriter(tmp_path / "tree.2")
     with pytest.raises(DiskFull):
         target.put([(b"key", bytes(2 << 20))], [])

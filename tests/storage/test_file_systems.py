@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.storage.file_systems import SCRATCH, Mount, doubts, kind_of, objection
+from coord.server.storage.file_systems import SCRATCH, Mount, doubts, kind_of, objection
 
 
 @pytest.mark.parametrize(
@@ -42,7 +42,9 @@ def test_a_log_with_a_volume_of_its_own_is_judged_by_that(tmp_path):
 
 def test_a_log_on_an_unfit_volume_is_named_beside_a_fit_data_folder(monkeypatch):
     mounts = {"data": Mount("ext4"), "log": Mount("nfs")}
-    monkeypatch.setattr("coord.storage.file_systems.mount_of", lambda path: mounts[path.name])
+    monkeypatch.setattr(
+        "coord.server.storage.file_systems.mount_of", lambda path: mounts[path.name]
+    )
     [warning] = doubts(Path("/data"), {})
     assert warning.startswith("the log's folder /data/log is on nfs, a remote file system")
 
@@ -58,5 +60,7 @@ def test_a_log_on_an_unfit_volume_is_named_beside_a_fit_data_folder(monkeypatch)
     ],
 )
 def test_only_an_anonymous_volume_is_warned_of(source, count, monkeypatch):
-    monkeypatch.setattr("coord.storage.file_systems.mount_of", lambda _path: Mount("ext4", source))
+    monkeypatch.setattr(
+        "coord.server.storage.file_systems.mount_of", lambda _path: Mount("ext4", source)
+    )
     assert "".join(doubts(Path("/data"), {})).count("is on an anonymous volume") == count

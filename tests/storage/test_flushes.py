@@ -8,11 +8,11 @@ from contextlib import closing
 
 import pytest
 
-from coord.backups.followed_scrub import FollowedScrub
-from coord.backups.restore import Rescue
-from coord.storage import flushes
-from coord.storage.lmdb_environment import DATA, whole_file
-from coord.storage.log_file import FLUSHED
+from coord.server.backups.followed_scrub import FollowedScrub
+from coord.server.backups.restore import Rescue
+from coord.server.storage import flushes
+from coord.server.storage.lmdb_environment import DATA, whole_file
+from coord.server.storage.log_file import FLUSHED
 from tests.backups.followed import Followed
 from tests.storage.samples import history, persist
 from tests.storage.survivors import StoredReplica

@@ -8,9 +8,15 @@ from contextlib import closing
 
 import pytest
 
-from coord.storage.errors import DataFolderError, StorageFailed
-from coord.storage.folder import FORMAT, DataFolder, give_to_owner, identity_command, replica_of
-from coord.storage.storage import Storage
+from coord.server.storage.errors import DataFolderError, StorageFailed
+from coord.server.storage.folder import (
+    FORMAT,
+    DataFolder,
+    give_to_owner,
+    identity_command,
+    replica_of,
+)
+from coord.server.storage.storage import Storage
 
 
 def test_a_folder_in_use_one_of_another_replica_and_a_file_are_refused(tmp_path):
@@ -171,8 +177,8 @@ def test_root_gives_a_link_to_the_owner_and_not_the_file_behind_it(tmp_path, mon
     (link.parent / "lost+found").mkdir()  # root remains its owner
     if not os.geteuid():
         os.chown(link.parent, 1234, 1234)
-    monkeypatch.setattr("coord.host.unix.geteuid", lambda: 0)
-    monkeypatch.setattr("coord.host.unix.chown", chown)
+    monkeypatch.setattr("coord.base.host.unix.geteuid", lambda: 0)
+    monkeypatch.setattr("coord.base.host.unix.chown", chown)
     give_to_owner(link.parent)
     assert given == [link]
 

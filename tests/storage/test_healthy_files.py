@@ -11,9 +11,9 @@ from random import Random
 
 import pytest
 
-from coord.storage.errors import DamagedTree
-from coord.storage.lmdb_environment import DATA, Environment, Transaction
-from coord.storage.lmdb_pages import HEAD_BYTES, OVERFLOWS, RUN, PageChecker, meta_pages
+from coord.server.storage.errors import DamagedTree
+from coord.server.storage.lmdb_environment import DATA, Environment, Transaction
+from coord.server.storage.lmdb_pages import HEAD_BYTES, OVERFLOWS, RUN, PageChecker, meta_pages
 
 DATABASES = {b"one": False, b"two": False}
 

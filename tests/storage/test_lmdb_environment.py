@@ -13,9 +13,9 @@ from typing import Any
 import lmdb
 import pytest
 
-from coord.storage.errors import DamagedTree, DataFolderError, DiskFull, StorageFailed
-from coord.storage.folder import DataFolder
-from coord.storage.lmdb_environment import (
+from coord.server.storage.errors import DamagedTree, DataFolderError, DiskFull, StorageFailed
+from coord.server.storage.folder import DataFolder
+from coord.server.storage.lmdb_environment import (
     Environment,
     failure,
     map_bytes_for,
@@ -24,8 +24,8 @@ from coord.storage.lmdb_environment import (
     volume_bytes,
     whole_file,
 )
-from coord.storage.storage import Storage
-from coord.storage.tree import TreeStore
+from coord.server.storage.storage import Storage
+from coord.server.storage.tree import TreeStore
 from tests.storage.samples import everything, fill, flush_all
 
 
@@ -36,7 +36,9 @@ def test_a_full_disk_is_distinguished_from_a_failing_one(code, tmp_path, monkeyp
     assert type(failure(lmdb.MapFullError("x"), tmp_path)) is DiskFull
     broken = lmdb.Error("commit: Input/output error")
     assert type(failure(broken, tmp_path)) is StorageFailed
-    monkeypatch.setattr("coord.storage.lmdb_environment.volume_bytes", lambda _: (1 << 40, 1 << 20))
+    monkeypatch.setattr(
+        "coord.server.storage.lmdb_environment.volume_bytes", lambda _: (1 << 40, 1 << 20)
+    )
     # With so little free space, an I/O error counts as a full disk.
     assert type(failure(broken, tmp_path)) is DiskFull
     with pytest.raises(StorageFailed, match="cannot flush the folder"):
@@ -69,7 +71,7 @@ def test_the_format_is_that_of_lmdb_0_9_whatever_the_library_makes_by_default(tm
     The test needs a subprocess, because py-lmdb reads that variable when it is loaded.
     """
     program = (
-        "import sys, pathlib, coord.storage.storage as start\n"
+        "import sys, pathlib, coord.server.storage.storage as start\n"
         "for _ in range(2): start.Storage.open(pathlib.Path(sys.argv[1]), 1).close()"
     )
     environment = os.environ | {"LMDB_DEFAULT_LIB_VERSION": "1"}
@@ -129,7 +131,7 @@ def test_a_file_that_does_not_fit_into_the_addresses_is_refused_with_a_reason(tm
 
 def test_a_process_without_any_free_address_is_refused(tmp_path):
     program = (
-        "import sys, pathlib, resource, coord.storage.lmdb_environment as environment\n"
+        "import sys, pathlib, resource, coord.server.storage.lmdb_environment as environment\n"
         "resource.setrlimit(resource.RLIMIT_AS, (1, resource.RLIM_INFINITY))\n"
         "try: environment.map_bytes_for(pathlib.Path(sys.argv[1]), 1 << 40)\n"
         "except (environment.DataFolderError, MemoryError): sys.exit(0)\n"
@@ -150,7 +152,7 @@ def test_a_map_lets_its_file_double(tmp_path, addresses, file_gib, map_gib):
 @pytest.mark.parametrize(("blocks", "wanted"), [(10, (5120, 1024)), (0, (sys.maxsize,) * 2)])
 def test_blocks_that_are_reserved_for_root_are_not_free(tmp_path, monkeypatch, blocks, wanted):
     status = SimpleNamespace(f_bsize=4096, f_frsize=512, f_blocks=blocks, f_bfree=3, f_bavail=2)
-    monkeypatch.setattr("coord.host.unix.statvfs", lambda _path: status)
+    monkeypatch.setattr("coord.base.host.unix.statvfs", lambda _path: status)
     assert volume_bytes(tmp_path) == wanted
 
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from coord.consensus.log import HardState, position_after
-from coord.storage import recovery
-from coord.storage.errors import DamagedLog
-from coord.storage.log_file import FLUSHED, FlushMark
+from coord.core.consensus.log import HardState, position_after
+from coord.server.storage import recovery
+from coord.server.storage.errors import DamagedLog
+from coord.server.storage.log_file import FLUSHED, FlushMark
 from tests.storage.samples import history, persist
 
 PAGE = 4096

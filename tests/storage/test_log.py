@@ -6,10 +6,16 @@ import time
 import attrs
 import pytest
 
-from coord.consensus.log import ORIGIN, HardState, LogPosition, VoteState, position_after
-from coord.storage.errors import DamagedEntry, DamagedLog
-from coord.storage.log import TRIM_MAX
-from coord.storage.log_format import EPOCH_S, next_start, packed_hard, transaction_of, unpacked_hard
+from coord.core.consensus.log import ORIGIN, HardState, LogPosition, VoteState, position_after
+from coord.server.storage.errors import DamagedEntry, DamagedLog
+from coord.server.storage.log import TRIM_MAX
+from coord.server.storage.log_format import (
+    EPOCH_S,
+    next_start,
+    packed_hard,
+    transaction_of,
+    unpacked_hard,
+)
 from tests.storage.samples import flip_bit, history, opened_log, persist, snapshot_named
 
 

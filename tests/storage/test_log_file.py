@@ -7,11 +7,11 @@ from contextlib import closing
 
 import pytest
 
-from coord.consensus.log import HardState
-from coord.storage import write_ahead
-from coord.storage.errors import DamagedLog
-from coord.storage.lmdb_pages import NUMBER_AT, meta_pages
-from coord.storage.log_file import FLUSHED, FlushMark, read_mark
+from coord.core.consensus.log import HardState
+from coord.server.storage import write_ahead
+from coord.server.storage.errors import DamagedLog
+from coord.server.storage.lmdb_pages import NUMBER_AT, meta_pages
+from coord.server.storage.log_file import FLUSHED, FlushMark, read_mark
 from tests.storage.power_cuts import AHEAD_BYTES, PAGE, ending_with, lagging_mark
 from tests.storage.samples import history, persist
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.consensus.log import NO_VOTES, HardState, LogEntry, LogPosition, VoteState
-from coord.storage import log_format
+from coord.core.consensus.log import NO_VOTES, HardState, LogEntry, LogPosition, VoteState
+from coord.server.storage import log_format
 
 HIGH_CHAIN = 2**64 - 2
 END = LogPosition(9, 3, HIGH_CHAIN)

@@ -12,12 +12,12 @@ from contextlib import closing
 
 import pytest
 
-from coord.replica.disk_reserve import MIB, Space
-from coord.state.store import Table
-from coord.storage.checkpoint import CHECKPOINT_LIMITS, CheckpointLimits
-from coord.storage.snapshots import SnapshotReader, SnapshotWriter
-from coord.storage.tree import TreeStore
-from coord.storage.tree_file import STATE_ROW
+from coord.core.replica.disk_reserve import MIB, Space
+from coord.core.state.store import Table
+from coord.server.storage.checkpoint import CHECKPOINT_LIMITS, CheckpointLimits
+from coord.server.storage.snapshots import SnapshotReader, SnapshotWriter
+from coord.server.storage.tree import TreeStore
+from coord.server.storage.tree_file import STATE_ROW
 from tests.storage.samples import everything
 from tests.storage.twins import STEP_MS, Twins, create, delete, multi, set_data
 from tests.support import frames

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.storage.mapped_memory import unmapping
+from coord.server.storage.mapped_memory import unmapping
 from tests.storage.samples import fill, flush_all
 
 SMAPS = Path("/proc/self/smaps")

@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.consensus.log import LogPosition
-from coord.state.store import Table
-from coord.storage.memtable import MISSING, UNSORTED_MAX, Memtable, RecordCache, SortedKeys
+from coord.core.consensus.log import LogPosition
+from coord.core.state.store import Table
+from coord.server.storage.memtable import MISSING, UNSORTED_MAX, Memtable, RecordCache, SortedKeys
 from tests.storage.samples import fill, flush_all, plant
 
 

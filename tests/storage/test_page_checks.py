@@ -4,10 +4,10 @@ from contextlib import closing
 
 import pytest
 
-from coord.storage.errors import DamagedTree
-from coord.storage.lmdb_pages import NUMBER_AT, Scrub
-from coord.storage.tree import TreeStore
-from coord.storage.tree_file import DATABASES
+from coord.server.storage.errors import DamagedTree
+from coord.server.storage.lmdb_pages import NUMBER_AT, Scrub
+from coord.server.storage.tree import TreeStore
+from coord.server.storage.tree_file import DATABASES
 from tests.storage.samples import fill, flush_all
 
 KIND, LOWER, UPPER, POINTERS = 10, 12, 14, 16

@@ -5,14 +5,14 @@ from contextlib import closing
 
 import pytest
 
-from coord.backups.catch_up import write_checkpoint
-from coord.consensus.configuration import Configuration
-from coord.consensus.log import position_after
-from coord.storage.errors import DamagedLog, DataFolderError
-from coord.storage.lmdb_environment import Environment
-from coord.storage.log_file import FlushMark
-from coord.storage.storage import Storage
-from coord.storage.tree import TreeStore
+from coord.core.consensus.configuration import Configuration
+from coord.core.consensus.log import position_after
+from coord.server.backups.catch_up import write_checkpoint
+from coord.server.storage.errors import DamagedLog, DataFolderError
+from coord.server.storage.lmdb_environment import Environment
+from coord.server.storage.log_file import FlushMark
+from coord.server.storage.storage import Storage
+from coord.server.storage.tree import TreeStore
 from tests.storage.samples import fill, history, opened_log, persist, spoil
 
 

@@ -13,10 +13,10 @@ from contextlib import closing
 import attrs
 import pytest
 
-from coord.backups.offline import stopped_backup
-from coord.backups.restore import NewEnsemble, Rescue, restore
-from coord.storage.quarantine import LIFT, Cause, impose, new_key, quarantines, records_in
-from coord.storage.storage import Storage
+from coord.server.backups.offline import stopped_backup
+from coord.server.backups.restore import NewEnsemble, Rescue, restore
+from coord.server.storage.quarantine import LIFT, Cause, impose, new_key, quarantines, records_in
+from coord.server.storage.storage import Storage
 from tests.backups.restores import config, survivor
 from tests.storage.samples import persist
 
@@ -122,7 +122,7 @@ def test_the_record_and_its_folder_are_flushed(survivor, monkeypatch):
     flushed = []
     for module in ("quarantine", "lmdb_environment"):
         monkeypatch.setattr(
-            f"coord.storage.{module}.flush_file", lambda file: flushed.append(os.fstat(file))
+            f"coord.server.storage.{module}.flush_file", lambda file: flushed.append(os.fstat(file))
         )
     impose(survivor, Cause.OLDER_COPY, SEEN)
     file = Cause.OLDER_COPY.file_in(survivor)
@@ -134,7 +134,7 @@ def test_a_record_that_finds_no_room_is_reported(survivor, monkeypatch):
     def full(_descriptor):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    monkeypatch.setattr("coord.storage.quarantine.flush_file", full)
+    monkeypatch.setattr("coord.server.storage.quarantine.flush_file", full)
     said = impose(survivor, Cause.OLDER_COPY, SEEN)
     assert "could not be recorded" in said
     assert os.strerror(errno.ENOSPC) in said

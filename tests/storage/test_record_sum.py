@@ -12,21 +12,21 @@ from math import inf
 
 import pytest
 
-from coord.backups.backup_file import read
-from coord.backups.catch_up import finish_checkpoint
-from coord.backups.offline import stopped_backup
-from coord.backups.restore import Rescue
 from coord.cli.data.rescue import rescue
-from coord.driver.disk.tree_transfers import TreeExport
-from coord.operations.machine import StateMachine
-from coord.replica.peers.snapshot_transfers import TransferBrokenError
-from coord.state.store import SumCheck
-from coord.state.ttl_and_containers import reapable
-from coord.storage.checkpoint import CheckpointLimits
-from coord.storage.lmdb_pages import PageChecker, meta_pages
-from coord.storage.snapshots import SnapshotReader
-from coord.storage.tree import TreeStore
-from coord.storage.tree_file import DATABASES
+from coord.core.operations.machine import StateMachine
+from coord.core.replica.peers.snapshot_transfers import TransferBrokenError
+from coord.core.state.store import SumCheck
+from coord.core.state.ttl_and_containers import reapable
+from coord.server.backups.backup_file import read
+from coord.server.backups.catch_up import finish_checkpoint
+from coord.server.backups.offline import stopped_backup
+from coord.server.backups.restore import Rescue
+from coord.server.driver.disk.tree_transfers import TreeExport
+from coord.server.storage.checkpoint import CheckpointLimits
+from coord.server.storage.lmdb_pages import PageChecker, meta_pages
+from coord.server.storage.snapshots import SnapshotReader
+from coord.server.storage.tree import TreeStore
+from coord.server.storage.tree_file import DATABASES
 from tests.cli.others import others_say, run
 from tests.storage.survivors import ALL_KINDS, StoredReplica, StoredShell, outdate
 

@@ -6,12 +6,12 @@ from itertools import islice
 
 import pytest
 
-from coord.consensus.log import ORIGIN, HardState, position_after
-from coord.storage import recovery, write_ahead
-from coord.storage.errors import DamagedEntry, DamagedLog, StorageFailed
-from coord.storage.lmdb_environment import Environment
-from coord.storage.lmdb_pages import NUMBER_AT, meta_pages
-from coord.storage.log_file import FLUSHED, LARGE_BYTES, FlushMark
+from coord.core.consensus.log import ORIGIN, HardState, position_after
+from coord.server.storage import recovery, write_ahead
+from coord.server.storage.errors import DamagedEntry, DamagedLog, StorageFailed
+from coord.server.storage.lmdb_environment import Environment
+from coord.server.storage.lmdb_pages import NUMBER_AT, meta_pages
+from coord.server.storage.log_file import FLUSHED, LARGE_BYTES, FlushMark
 from tests.storage.power_cuts import (
     AHEAD_BYTES,
     PAGE,

@@ -5,7 +5,7 @@ Only folders with the same name prefix and the same owner are removed.
 
 import shutil
 
-from coord.storage.scratch import scratch_folder
+from coord.server.storage.scratch import scratch_folder
 
 
 def test_a_new_scratch_folder_removes_only_those_of_dead_processes(tmp_path, monkeypatch):
@@ -15,7 +15,7 @@ def test_a_new_scratch_folder_removes_only_those_of_dead_processes(tmp_path, mon
         (tmp_path / "kind-left" / "kind-left").touch()  # a lock that nobody holds
         kept = {living, tmp_path / "kind-copy"}
         with monkeypatch.context() as another, scratch_folder("other-", tmp_path) as other:
-            another.setattr("coord.host.unix.geteuid", lambda: living.stat().st_uid + 1)
+            another.setattr("coord.base.host.unix.geteuid", lambda: living.stat().st_uid + 1)
             with scratch_folder("kind-", tmp_path) as theirs:
                 assert {*tmp_path.iterdir()} == {*kept, tmp_path / "kind-left", other, theirs}
         with scratch_folder("kind-", tmp_path) as own:

@@ -9,15 +9,15 @@ from contextlib import closing
 
 import pytest
 
-from coord.backups.backup_file import Backup
-from coord.backups.catch_up import finish_checkpoint
-from coord.consensus.log import LogPosition
-from coord.state.store import Table
-from coord.storage.errors import DamagedTree
-from coord.storage.lmdb_pages import NUMBER_AT, Scrub
-from coord.storage.snapshots import SnapshotReader
-from coord.storage.tree import TreeStore
-from coord.storage.tree_file import DATABASES
+from coord.core.consensus.log import LogPosition
+from coord.core.state.store import Table
+from coord.server.backups.backup_file import Backup
+from coord.server.backups.catch_up import finish_checkpoint
+from coord.server.storage.errors import DamagedTree
+from coord.server.storage.lmdb_pages import NUMBER_AT, Scrub
+from coord.server.storage.snapshots import SnapshotReader
+from coord.server.storage.tree import TreeStore
+from coord.server.storage.tree_file import DATABASES
 from tests.storage.samples import everything, fill, flip_bit, flush_all
 
 LATER = float("inf")
@@ -165,14 +165,14 @@ def test_a_flipped_bit_in_the_page_count_is_damage(path, bit, checked_bytes_max)
 
 
 def test_an_offline_command_scrubs_to_the_end(path, monkeypatch):
-    monkeypatch.setattr("coord.backups.catch_up.LOOK_S", 0.0)
+    monkeypatch.setattr("coord.server.backups.catch_up.LOOK_S", 0.0)
     with closing(opened(path)) as tree:
         finish_checkpoint(tree)
         assert tree.file.scrub is None
 
 
 def test_few_branch_pages_are_kept_in_memory(path, monkeypatch):
-    monkeypatch.setattr("coord.storage.lmdb_pages._BRANCHES_MAX", 1)
+    monkeypatch.setattr("coord.server.storage.lmdb_pages._BRANCHES_MAX", 1)
     with closing(Scrub(path / "data.mdb", DATABASES)) as scrub:
         scrub.check_all(b"nodes")
         scrub.check_all(b"rows")

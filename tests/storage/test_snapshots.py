@@ -4,13 +4,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.storage import snapshots
-from coord.storage.checkpoint import CheckpointLimits
-from coord.storage.checksum import with_checksum
-from coord.storage.errors import DamagedTree, SnapshotError, TransferExpired
-from coord.storage.snapshots import SnapshotReader, SnapshotWriter
-from coord.storage.tree import TreeStore
-from coord.storage.tree_file import Checkpoint, PathKeys
+from coord.server.storage import snapshots
+from coord.server.storage.checkpoint import CheckpointLimits
+from coord.server.storage.checksum import with_checksum
+from coord.server.storage.errors import DamagedTree, SnapshotError, TransferExpired
+from coord.server.storage.snapshots import SnapshotReader, SnapshotWriter
+from coord.server.storage.tree import TreeStore
+from coord.server.storage.tree_file import Checkpoint, PathKeys
 from tests.storage.samples import begin_flush, everything, fill, flip_bit, flush_all
 
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from coord.state.store import Table
-from coord.storage.checkpoint import CheckpointLimits, SortedChanges
-from coord.storage.memtable import TABLE_PREFIXES
-from coord.storage.tree_file import NameBounds, PathKeys
+from coord.core.state.store import Table
+from coord.server.storage.checkpoint import CheckpointLimits, SortedChanges
+from coord.server.storage.memtable import TABLE_PREFIXES
+from coord.server.storage.tree_file import NameBounds, PathKeys
 from tests.storage.samples import fill, flush_all
 
 PARENTS = 10

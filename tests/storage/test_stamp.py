@@ -14,14 +14,14 @@ from itertools import count
 
 import pytest
 
-from coord.backups.offline import stopped_backup
-from coord.backups.restore import NewEnsemble, Rescue, restore
-from coord.storage.errors import DamagedLog, StorageFailed
-from coord.storage.lmdb_environment import Environment
-from coord.storage.log_file import FLUSHED
-from coord.storage.recovery import open_log
-from coord.storage.storage import Storage
-from coord.storage.write_ahead import AHEAD
+from coord.server.backups.offline import stopped_backup
+from coord.server.backups.restore import NewEnsemble, Rescue, restore
+from coord.server.storage.errors import DamagedLog, StorageFailed
+from coord.server.storage.lmdb_environment import Environment
+from coord.server.storage.log_file import FLUSHED
+from coord.server.storage.recovery import open_log
+from coord.server.storage.storage import Storage
+from coord.server.storage.write_ahead import AHEAD
 from tests.simulation.device import Devices, needs_device
 from tests.simulation.disk import Crash
 from tests.storage.power_cuts import ending_with
@@ -154,7 +154,7 @@ def write_until_cut(devices, step, seed):
 @pytest.mark.parametrize("loses_both", [False, True])
 @pytest.mark.parametrize("seed", range(8))
 def test_no_power_cut_around_the_stamp_refuses_a_log_or_hides_a_loss(monkeypatch, seed, loses_both):
-    monkeypatch.setattr("coord.storage.write_ahead.FILE_BYTES", 1 << 15)
+    monkeypatch.setattr("coord.server.storage.write_ahead.FILE_BYTES", 1 << 15)
     with Devices.mounted(monkeypatch.setattr) as devices:
         for step in count():
             folder, acknowledged = write_until_cut(devices, step, f"{seed} {step}")

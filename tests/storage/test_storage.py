@@ -5,13 +5,13 @@ from contextlib import nullcontext
 
 import pytest
 
-from coord.backups import catch_up
-from coord.consensus.log import ORIGIN, HardState, position_after
-from coord.state.store import Table
-from coord.storage.errors import DamagedLog, DamagedTree, DataFolderError
-from coord.storage.lmdb_environment import Environment
-from coord.storage.snapshots import SnapshotReader
-from coord.storage.storage import Storage
+from coord.core.consensus.log import ORIGIN, HardState, position_after
+from coord.core.state.store import Table
+from coord.server.backups import catch_up
+from coord.server.storage.errors import DamagedLog, DamagedTree, DataFolderError
+from coord.server.storage.lmdb_environment import Environment
+from coord.server.storage.snapshots import SnapshotReader
+from coord.server.storage.storage import Storage
 from tests.storage.samples import everything, fill, flush_all, history, persist, snapshot_named
 
 ENTRIES = history(6)

@@ -4,13 +4,13 @@ import random
 
 import pytest
 
-from coord.consensus.log import LogPosition
-from coord.state.record import STAT
-from coord.state.store import Table
-from coord.storage.checkpoint import CheckpointLimits
-from coord.storage.errors import DamagedTree
-from coord.storage.memtable import UNNAMED_MAX, Memtable
-from coord.storage.tree_file import PathKeys
+from coord.core.consensus.log import LogPosition
+from coord.core.state.record import STAT
+from coord.core.state.store import Table
+from coord.server.storage.checkpoint import CheckpointLimits
+from coord.server.storage.errors import DamagedTree
+from coord.server.storage.memtable import UNNAMED_MAX, Memtable
+from coord.server.storage.tree_file import PathKeys
 from tests.storage.samples import begin_flush, everything, fill, flip_bit, flush_all, plant
 
 

@@ -6,12 +6,12 @@ from hypothesis import HealthCheck, settings, stateful
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
-from coord.consensus.log import LogPosition
-from coord.state.dict_store import DictStore
-from coord.state.store import Table
-from coord.storage.checkpoint import CheckpointLimits
-from coord.storage.tree import TreeStore
-from coord.storage.tree_file import NAME_MAX, PathKeys
+from coord.core.consensus.log import LogPosition
+from coord.core.state.dict_store import DictStore
+from coord.core.state.store import Table
+from coord.server.storage.checkpoint import CheckpointLimits
+from coord.server.storage.tree import TreeStore
+from coord.server.storage.tree_file import NAME_MAX, PathKeys
 from tests.storage.samples import everything, plant
 
 HASHED = PathKeys(b"sixteen bytes ok").key_of(b"/" + b"x" * 600)[17:]

@@ -5,8 +5,8 @@ One test checks the size limit of the cache that holds the hashes of parents' pa
 
 import pytest
 
-from coord.storage.mapped_memory import unmapping
-from coord.storage.tree_file import NAME_MAX, PathKeys
+from coord.server.storage.mapped_memory import unmapping
+from coord.server.storage.tree_file import NAME_MAX, PathKeys
 from tests.storage.samples import everything, fill, flush_all, plant
 
 

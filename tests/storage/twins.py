@@ -6,13 +6,13 @@ The one on the real tree has a replica's `Checkpointer`, which the test advances
 from contextlib import suppress
 from types import SimpleNamespace
 
-from coord.consensus.log import LogPosition
-from coord.driver.disk.checkpointer import CHECKPOINT_AFTER_MS, Checkpointer
-from coord.operations.machine import StateMachine
-from coord.replica.disk_reserve import DiskReserve
-from coord.storage.lmdb_environment import DATA
-from coord.storage.tree import TreeStore
-from coord.wire.errors import ZooKeeperError
+from coord.base.wire.errors import ZooKeeperError
+from coord.core.consensus.log import LogPosition
+from coord.core.operations.machine import StateMachine
+from coord.core.replica.disk_reserve import DiskReserve
+from coord.server.driver.disk.checkpointer import CHECKPOINT_AFTER_MS, Checkpointer
+from coord.server.storage.lmdb_environment import DATA
+from coord.server.storage.tree import TreeStore
 from tests.driver.disk.checkpoints import HeldJobs
 from tests.operations.server import TIME_MS, LoneReplica, configuration
 from tests.storage.samples import everything

@@ -10,7 +10,7 @@ from typing import Any
 
 import trustme
 
-from coord.config.credentials import CredentialFiles
+from coord.server.config.credentials import CredentialFiles
 
 LONG_AGO = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
 LATER = datetime.datetime.now(datetime.UTC) + datetime.timedelta(1)

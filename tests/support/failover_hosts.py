@@ -24,8 +24,8 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from coord import client
-from coord.failover.driver import address_of
-from coord.failover.znodes import member
+from coord.programs.failover.driver import address_of
+from coord.programs.failover.znodes import member
 from tests.support.commands import ROOT, coord_here
 from tests.support.processes import PATIENCE_S, ServerProcess, wait_for
 

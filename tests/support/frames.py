@@ -1,7 +1,7 @@
 """A second, independent implementation of ZooKeeper's wire format, for the raw client `Probe`.
 
-It deliberately does not use `coord.wire`: a mistake that both the encoder and the decoder of one
-codec make would stay invisible. Requests are built by joining fields; replies are read field by
+It deliberately does not use `coord.base.wire`: a mistake that both the encoder and the decoder of
+one codec make would stay invisible. Requests are built by joining fields; replies are read field by
 field with `FieldReader`.
 """
 

@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from coord.config import credentials
+from coord.server.config import credentials
 from tests.support.certificates import LONG_AGO, Authority
 
 

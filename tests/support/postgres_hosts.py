@@ -14,7 +14,7 @@ from typing import Any
 
 import psycopg
 
-from coord.failover.driver import address_of
+from coord.programs.failover.driver import address_of
 from tests.support.failover_hosts import SIDECAR, Host, Writer, switch, wait_for_states
 from tests.support.postgres import postgres_missing, postgres_programs
 from tests.support.processes import PATIENCE_S, wait_for

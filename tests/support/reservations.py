@@ -1,6 +1,6 @@
 """Creates reservations (locks with a TTL) that wait in a lock's queue until a test grants them."""
 
-from coord.wire.reservations import Stage
+from coord.base.wire.reservations import Stage
 
 HOUR_MS = 3_600_000
 
@@ -23,5 +23,6 @@ def stay_at_level(monkeypatch, level):
 
     The format level is the version of the rules by which replicas apply log entries.
     """
-    for module in ("client.testing.servers", "replica.peers.reconfiguration", "replica.replica"):
+    in_core = "core.replica.peers.reconfiguration", "core.replica.replica"
+    for module in ("client.testing.servers", *in_core):
         monkeypatch.setattr(f"coord.{module}.FORMAT_LEVEL", level)

@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.state.genesis import Settings
-from coord.state.passwords import digest_id
+from coord.core.state.genesis import Settings
+from coord.core.state.passwords import digest_id
 
 
 @pytest.fixture

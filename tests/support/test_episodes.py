@@ -12,7 +12,7 @@ from collections import deque
 import pytest
 import trio
 
-from coord.frozen import define
+from coord.base.frozen import define
 from tests.support.episodes import twice, twice_async
 
 COUNTER = {"sent_count": "a counter"}

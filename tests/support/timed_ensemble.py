@@ -12,16 +12,16 @@ from collections.abc import Callable
 
 import attrs
 
-from coord import jute
-from coord.consensus.configuration import EnsembleMember, MemberRole
-from coord.consensus.settings import NodeSettings
-from coord.state.genesis import FORMAT_LEVEL, Settings
-from coord.virtual.ensemble import MemoryEnsemble
-from coord.virtual.network import Party, VirtualNetwork
-from coord.virtual.process import ConnectionEnd
-from coord.virtual.timeline import Timeline
-from coord.wire.frames import FrameBuffer, encode_frame
-from coord.wire.records import ConnectRequest
+from coord.base import jute
+from coord.base.wire.frames import FrameBuffer, encode_frame
+from coord.base.wire.records import ConnectRequest
+from coord.core.consensus.configuration import EnsembleMember, MemberRole
+from coord.core.consensus.settings import NodeSettings
+from coord.core.state.genesis import FORMAT_LEVEL, Settings
+from coord.core.virtual.ensemble import MemoryEnsemble
+from coord.core.virtual.network import Party, VirtualNetwork
+from coord.core.virtual.process import ConnectionEnd
+from coord.core.virtual.timeline import Timeline
 from tests.support.frames import SET_DATA, buffer, int32
 
 SESSION_MS = 40_000
@@ -56,7 +56,7 @@ class Conditions:
     window_pause_ms: int = 60_000
     """The longest time for which the fast path stays off after writes have collided.
 
-    On the fast path, a write skips the leader: see `coord.consensus.fast_path`.
+    On the fast path, a write skips the leader: see `coord.core.consensus.fast_path`.
     """
 
 

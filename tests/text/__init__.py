@@ -1,1 +1,1 @@
-"""Tests of `coord.text`: parsing durations, paths and text files, and showing differences."""
+"""Tests of `coord.base.text`: parsing durations, paths and text files, and showing differences."""

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from coord.text.difference import difference
+from coord.base.text.difference import difference
 
 pytestmark = pytest.mark.short
 

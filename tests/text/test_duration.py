@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.text.duration import seconds_of
+from coord.base.text.duration import seconds_of
 
 pytestmark = pytest.mark.short
 

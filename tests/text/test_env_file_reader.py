@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.text.env_file_reader import with_env_file
+from coord.base.text.env_file_reader import with_env_file
 
 HOSTS = "COORD_HOSTS=a:2181,b:2181/app\n"
 PLAIN = f"{HOSTS}COORD_AUTH=digest:shop:hidden\n"

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.text.location import located
+from coord.base.text.location import located
 
 
 @pytest.mark.parametrize(

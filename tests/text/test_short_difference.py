@@ -2,8 +2,8 @@
 
 import sys
 
-from coord.text.difference import difference
-from coord.text.short_difference import shortened
+from coord.base.text.difference import difference
+from coord.base.text.short_difference import shortened
 
 LINE = b"a" * 5000
 

@@ -4,7 +4,7 @@ import io
 
 import pytest
 
-from coord.text.textfile import UnknownEncoding, decoded, lines_of, read_text, read_toml
+from coord.base.text.textfile import UnknownEncoding, decoded, lines_of, read_text, read_toml
 
 TEXT = 'name = "Zoë, 动物园"\nsize = 5\n'
 ENCODINGS = ["utf-8", "utf-8-sig", "utf-16", "utf-32"]

@@ -1,1 +1,1 @@
-"""Tests of `coord.virtual`: the time, network, disk and processes of replicas in memory."""
+"""Tests of `coord.core.virtual`: the time, network, disk and processes of replicas in memory."""

@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from coord.virtual.disk import MemoryDisk
+from coord.core.virtual.disk import MemoryDisk
 
 
 def test_a_read_of_the_disk_fills_its_limit_and_has_at_least_one_entry():

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.virtual.process import leader_among
+from coord.core.virtual.process import leader_among
 
 pytestmark = pytest.mark.short
 

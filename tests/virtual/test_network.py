@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.virtual.network import Pipe, VirtualNetwork
-from coord.virtual.timeline import Timeline
+from coord.core.virtual.network import Pipe, VirtualNetwork
+from coord.core.virtual.timeline import Timeline
 
 pytestmark = pytest.mark.short
 

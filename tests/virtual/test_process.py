@@ -2,8 +2,8 @@
 
 from types import SimpleNamespace
 
-from coord.virtual.ensemble import PipedLinkEnd
-from coord.virtual.process import ConnectionEnd
+from coord.core.virtual.ensemble import PipedLinkEnd
+from coord.core.virtual.process import ConnectionEnd
 from tests.support.timed_ensemble import Conditions, VirtualClient, VirtualEnsemble
 
 AT_ONCE = Conditions(travel_ms=lambda _from, _to: 0.0)

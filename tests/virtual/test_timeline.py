@@ -1,6 +1,6 @@
 """Virtual time, and channels that deliver in order."""
 
-from coord.virtual.timeline import OrderedChannel, Timeline
+from coord.core.virtual.timeline import OrderedChannel, Timeline
 
 
 def test_a_run_includes_the_events_of_its_last_moment():

@@ -1,1 +1,1 @@
-"""Tests of `coord.wire`: the records, frames and connections of ZooKeeper's protocol."""
+"""Tests of `coord.base.wire`: the records, frames and connections of ZooKeeper's protocol."""

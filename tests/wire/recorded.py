@@ -4,10 +4,10 @@ from typing import Any
 
 import attrs
 
-from coord.wire import requests as r
-from coord.wire.multi import MultiOperation, MultiReply, MultiRequest, MultiResult
-from coord.wire.opcodes import OpCode
-from coord.wire.records import Acl, ClientInfo, Id, StatRecord
+from coord.base.wire import requests as r
+from coord.base.wire.multi import MultiOperation, MultiReply, MultiRequest, MultiResult
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.records import Acl, ClientInfo, Id, StatRecord
 
 
 @attrs.frozen

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.wire.address import Address, certified_name
+from coord.base.wire.address import Address, certified_name
 
 
 @pytest.mark.parametrize(

@@ -10,13 +10,18 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from coord import jute
-from coord.wire import connection, frames
-from coord.wire.connection import ClientConnection, ClientState, ServerConnection, ServerState
-from coord.wire.frames import FrameError, encode_frame, encode_reply
-from coord.wire.opcodes import OpCode
-from coord.wire.records import ConnectRequest, ConnectResponse, WatcherEvent
-from coord.wire.requests import ExistsRequest, GetChildren2Request, GetDataRequest, SetDataRequest
+from coord.base import jute
+from coord.base.wire import connection, frames
+from coord.base.wire.connection import ClientConnection, ClientState, ServerConnection, ServerState
+from coord.base.wire.frames import FrameError, encode_frame, encode_reply
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.records import ConnectRequest, ConnectResponse, WatcherEvent
+from coord.base.wire.requests import (
+    ExistsRequest,
+    GetChildren2Request,
+    GetDataRequest,
+    SetDataRequest,
+)
 from tests.support.episodes import twice
 from tests.wire.recorded import RECORDED
 

@@ -4,7 +4,7 @@ from hashlib import md5
 
 import pytest
 
-from coord.wire.digest_md5 import BY_CLIENT, answer, directives, proof
+from coord.base.wire.digest_md5 import BY_CLIENT, answer, directives, proof
 
 
 def hashed(text: bytes) -> bytes:

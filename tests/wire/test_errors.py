@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.wire.errors import ERRORS, NoNode, ZooKeeperError, error_for
+from coord.base.wire.errors import ERRORS, NoNode, ZooKeeperError, error_for
 
 CODES = {
     -1, -2, -3, -4, -5, -6, -7, -8, -12, -13, -14, -100, -101, -102, -103, -108, -110, -111, -112,

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.wire.frames import FRAME_BYTES_MAX, FrameBuffer, FrameError, encode_frame
+from coord.base.wire.frames import FRAME_BYTES_MAX, FrameBuffer, FrameError, encode_frame
 
 pytestmark = pytest.mark.short
 

@@ -2,12 +2,12 @@
 
 import pytest
 
-from coord import jute
-from coord.wire import multi
-from coord.wire.multi import MultiOperation, MultiReply, MultiRequest
-from coord.wire.opcodes import EXCHANGES, OpCode
-from coord.wire.records import MultiHeader
-from coord.wire.requests import CheckRequest, GetDataRequest
+from coord.base import jute
+from coord.base.wire import multi
+from coord.base.wire.multi import MultiOperation, MultiReply, MultiRequest
+from coord.base.wire.opcodes import EXCHANGES, OpCode
+from coord.base.wire.records import MultiHeader
+from coord.base.wire.requests import CheckRequest, GetDataRequest
 
 CHECK = MultiOperation(OpCode.CHECK, CheckRequest("/a", 1))
 READ = MultiOperation(OpCode.GET_DATA, GetDataRequest("/a", watch=False))

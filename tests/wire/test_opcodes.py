@@ -1,6 +1,6 @@
 """The table of op codes agrees with the requests and replies recorded from ZooKeeper."""
 
-from coord.wire.opcodes import EXCHANGES, OpCode
+from coord.base.wire.opcodes import EXCHANGES, OpCode
 from tests.wire.recorded import INTERNAL, RECORDED
 
 

@@ -7,11 +7,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord import jute
-from coord.wire import records, requests
-from coord.wire.numbers import letters_of
-from coord.wire.opcodes import EXCHANGES
-from coord.wire.requests import CreateSessionRequest, DeleteContainerRequest
+from coord.base import jute
+from coord.base.wire import records, requests
+from coord.base.wire.numbers import letters_of
+from coord.base.wire.opcodes import EXCHANGES
+from coord.base.wire.requests import CreateSessionRequest, DeleteContainerRequest
 from tests.wire.recorded import RECORDED
 
 PASSWORD = bytes(range(16))

@@ -1,1 +1,1 @@
-"""Tests of `coord.zookeeper`: importing and exporting ZooKeeper's snapshots and logs."""
+"""Tests of `coord.server.zookeeper`: importing and exporting ZooKeeper's snapshots and logs."""

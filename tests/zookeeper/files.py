@@ -3,11 +3,11 @@
 from base64 import b64decode
 from zlib import adler32
 
-from coord import jute
-from coord.wire.numbers import OpCode
-from coord.zookeeper.folder import follow_logs
-from coord.zookeeper.snapshots import HEAD, STORED_STAT
-from coord.zookeeper.transactions import Create, Header
+from coord.base import jute
+from coord.base.wire.numbers import OpCode
+from coord.server.zookeeper.folder import follow_logs
+from coord.server.zookeeper.snapshots import HEAD, STORED_STAT
+from coord.server.zookeeper.transactions import Create, Header
 
 
 def create(path, creates=1, *, is_ephemeral=False):

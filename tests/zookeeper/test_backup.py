@@ -8,17 +8,17 @@ from types import SimpleNamespace
 
 import pytest
 
+from coord.base.wire.numbers import OpCode
 from coord.cli.data.importing import _algorithms
-from coord.state.genesis import settings_of
-from coord.state.record import OPEN_ACL, stat_of
-from coord.state.sessions import SessionTable
-from coord.state.tree import DataTree
-from coord.wire.numbers import OpCode
-from coord.zookeeper.backup import converted
-from coord.zookeeper.export import state_in
-from coord.zookeeper.snapshots import read_snapshot
-from coord.zookeeper.transactions import DamagedFile, Header, LoggedTransaction
-from coord.zookeeper.tree import TTL_OWNER, StoredZnode, scratch_tree
+from coord.core.state.genesis import settings_of
+from coord.core.state.record import OPEN_ACL, stat_of
+from coord.core.state.sessions import SessionTable
+from coord.core.state.tree import DataTree
+from coord.server.zookeeper.backup import converted
+from coord.server.zookeeper.export import state_in
+from coord.server.zookeeper.snapshots import read_snapshot
+from coord.server.zookeeper.transactions import DamagedFile, Header, LoggedTransaction
+from coord.server.zookeeper.tree import TTL_OWNER, StoredZnode, scratch_tree
 from tests.zookeeper.files import create, snapshot_of
 
 

@@ -4,12 +4,12 @@ import io
 
 import pytest
 
-from coord.state.record import OPEN_ACL, creates_of, stat_of
-from coord.state.tree import DataTree
-from coord.zookeeper.backup import converted, record_of
-from coord.zookeeper.export import _stored, state_in, write_snapshot
-from coord.zookeeper.snapshots import STORED_STAT, read_snapshot
-from coord.zookeeper.tree import CONTAINER_OWNER, TTL_OWNER, StoredZnode, scratch_tree
+from coord.core.state.record import OPEN_ACL, creates_of, stat_of
+from coord.core.state.tree import DataTree
+from coord.server.zookeeper.backup import converted, record_of
+from coord.server.zookeeper.export import _stored, state_in, write_snapshot
+from coord.server.zookeeper.snapshots import STORED_STAT, read_snapshot
+from coord.server.zookeeper.tree import CONTAINER_OWNER, TTL_OWNER, StoredZnode, scratch_tree
 from tests.zookeeper.files import snapshot_of
 
 
@@ -48,8 +48,8 @@ def test_export_makes_a_container_persistent_only_if_it_holds_data_set_after_cre
 
 
 def test_an_exported_snapshot_is_whole_and_both_directions_report_progress(tmp_path, monkeypatch):
-    monkeypatch.setattr("coord.zookeeper.export._TOLD_EVERY", 3)
-    monkeypatch.setattr("coord.zookeeper.snapshots._TOLD_EVERY", 3)
+    monkeypatch.setattr("coord.server.zookeeper.export._TOLD_EVERY", 3)
+    monkeypatch.setattr("coord.server.zookeeper.snapshots._TOLD_EVERY", 3)
     path = tmp_path / "snapshot.0"
     written = []
     read = []

@@ -6,8 +6,8 @@ import pytest
 from click.testing import CliRunner
 
 from coord.cli.data.importing import import_
-from coord.zookeeper.folder import MissingFiles, newest_snapshot
-from coord.zookeeper.tree import scratch_tree
+from coord.server.zookeeper.folder import MissingFiles, newest_snapshot
+from coord.server.zookeeper.tree import scratch_tree
 from tests.zookeeper.files import SNAPPY, resealed, snapshot_of
 
 LOG = b"ZKLG" + (2).to_bytes(4) + bytes(1000)

@@ -4,10 +4,10 @@ from zlib import adler32
 
 import pytest
 
-from coord.wire.numbers import OpCode
-from coord.zookeeper.folder import MissingFiles
-from coord.zookeeper.transactions import DamagedFile
-from coord.zookeeper.tree import scratch_tree
+from coord.base.wire.numbers import OpCode
+from coord.server.zookeeper.folder import MissingFiles
+from coord.server.zookeeper.transactions import DamagedFile
+from coord.server.zookeeper.tree import scratch_tree
 from tests.zookeeper.files import create, replayed, write_log
 
 pytestmark = pytest.mark.short

@@ -2,12 +2,12 @@
 
 import pytest
 
-from coord import jute
-from coord.state.record import OPEN_ACL
-from coord.storage.errors import StorageError
-from coord.wire.numbers import OpCode
-from coord.wire.records import Acl, Id
-from coord.zookeeper.transactions import (
+from coord.base import jute
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.records import Acl, Id
+from coord.core.state.record import OPEN_ACL
+from coord.server.storage.errors import StorageError
+from coord.server.zookeeper.transactions import (
     CloseSession,
     Delete,
     Multi,
@@ -16,7 +16,7 @@ from coord.zookeeper.transactions import (
     SetAcl,
     SetData,
 )
-from coord.zookeeper.tree import StoredZnode, scratch_tree, stored_acl
+from coord.server.zookeeper.tree import StoredZnode, scratch_tree, stored_acl
 from tests.zookeeper.files import create, replayed, write_log
 
 

@@ -9,18 +9,18 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from coord.text.env_file import advice
-from coord.wire.connection import Reply
-from coord.wire.errors import NoAuth
-from coord.wire.numbers import ACCESS
-from coord.wire.requests import (
+from coord.base.text.env_file import advice
+from coord.base.wire.connection import Reply
+from coord.base.wire.errors import NoAuth
+from coord.base.wire.numbers import ACCESS
+from coord.base.wire.requests import (
     CreateRequest,
     CreateTtlRequest,
     DeleteRequest,
     SetAclRequest,
     SetDataRequest,
 )
-from coord.wire.reservations import ChangeReservationRequest, ReserveRequest
+from coord.base.wire.reservations import ChangeReservationRequest, ReserveRequest
 
 _CREATES: Final = (CreateRequest, CreateTtlRequest)
 _RESERVES: Final = (ReserveRequest, ChangeReservationRequest)

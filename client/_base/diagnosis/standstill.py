@@ -23,7 +23,7 @@ from types import FrameType
 import trio
 
 import coord
-from coord.host.clock import monotonic
+from coord.base.host.clock import monotonic
 
 PATIENCE_SECONDS = 1.0
 """The interval of the checks, and so how long a standstill may last without a warning."""

@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
-from coord.wire.numbers import Permission
-from coord.wire.records import Acl, Id, acl_of_text
+from coord.base.wire.numbers import Permission
+from coord.base.wire.records import Acl, Id, acl_of_text
 
 OPEN_ACL = (Acl(Permission.ALL, Id("world", "anyone")),)
 """The ACL of a new znode unless `connect` has a `default_acl`: everybody may do everything.

@@ -5,10 +5,10 @@ from collections.abc import Mapping
 from datetime import timedelta
 from typing import Any
 
+from coord.base.lazy import numbers
+from coord.base.wire.records import Acl
 from coord.client._base.errors import fault_of_path
 from coord.client._base.session import ExportedSession
-from coord.lazy import numbers
-from coord.wire.records import Acl
 
 
 def refuse_odd_data(data: object) -> None:

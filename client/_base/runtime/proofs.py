@@ -16,7 +16,7 @@ Which replies are proofs depends on the server, and the setting `prove` chooses:
   sessions twice a tick. T is at least two ticks, so reports are at most T/4 apart. The client
   syncs every T/6, so the leader has at least heard of the sync that was sent T/3 before `sent_at`.
   The deadline is therefore T/3 earlier. The reply to a ping counts too if a coord server says so
-  (`coord.wire.pings`). The client then needs no sync, and keeps the same deadline.
+  (`coord.base.wire.pings`). The client then needs no sync, and keeps the same deadline.
 
 The clock counts the time since boot, sleep included, if the system has such a clock. Other clocks
 stand still while a laptop or a virtual machine sleeps, and sessions expire meanwhile.

@@ -8,8 +8,8 @@ import ssl
 
 import trio
 
+from coord.base.host.forks import delaying_forks
 from coord.client._base.runtime.tls_records import RECORD_BYTES, TlsRecords
-from coord.host.forks import delaying_forks
 
 
 class TlsStream(trio.abc.Stream):

@@ -37,7 +37,22 @@ from typing import Final
 
 import trio
 
-from coord import jute
+from coord.base import jute
+from coord.base.wire.connection import Reply
+from coord.base.wire.errors import (
+    NoAuth,
+    QuotaExceeded,
+    SessionClosedRequireSaslAuth,
+    SessionExpired,
+)
+from coord.base.wire.locks.names import Contender, Kind
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.requests import (
+    ExistsRequest,
+    GetChildren2Reply,
+    GetChildren2Request,
+    SyncRequest,
+)
 from coord.client._base.errors import Taken
 from coord.client._base.session import Prove, Session
 from coord.client._base.znodes import read_stat
@@ -65,11 +80,6 @@ from coord.client._requests.steps import Flag, Steps
 from coord.client._requests.waiting import Deadlines
 from coord.client._session.sender import AnySender
 from coord.client._session.watch_registry import WatchRegistry
-from coord.wire.connection import Reply
-from coord.wire.errors import NoAuth, QuotaExceeded, SessionClosedRequireSaslAuth, SessionExpired
-from coord.wire.locks.names import Contender, Kind
-from coord.wire.numbers import OpCode
-from coord.wire.requests import ExistsRequest, GetChildren2Reply, GetChildren2Request, SyncRequest
 
 _LAST: Final = 1 << 62
 """The number of a contender that has not joined yet: above every real one."""

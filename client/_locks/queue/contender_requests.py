@@ -1,7 +1,8 @@
 """The requests by which every contender joins, lists and leaves.
 
 They are encoded and decoded here without records, which would cost a fifth of a lock. The layouts
-are those of `coord.wire.multi` and `coord.wire.requests`; anything but a success is left to these.
+are those of `coord.base.wire.multi` and `coord.base.wire.requests`; anything but a success is left
+to these.
 """
 
 from collections.abc import Sequence
@@ -10,15 +11,15 @@ from typing import Final
 
 from librt.strings import BytesWriter, read_i32_be, read_i64_be, write_i32_be
 
-from coord import jute
+from coord.base import jute
+from coord.base.wire.multi import encode_multi
+from coord.base.wire.numbers import CreateFlag, OpCode
+from coord.base.wire.requests import CreateRequest
 from coord.client._base.errors import MultiFailed
 from coord.client._connection.pipeline import Pending
 from coord.client._requests.calls import Calls
 from coord.client._znodes import multi
 from coord.client._znodes.transactions import replies_of
-from coord.wire.multi import encode_multi
-from coord.wire.numbers import CreateFlag, OpCode
-from coord.wire.requests import CreateRequest
 
 _HEADER_BYTES: Final = 9
 _STAT_BYTES: Final = 68

@@ -43,6 +43,16 @@ from typing import Final
 import attrs
 import trio
 
+from coord.base.frozen import define, frozen
+from coord.base.wire.errors import SessionExpired, ThrottledOp, ZooKeeperError
+from coord.base.wire.locks.holders import has_left, holds_when_first, is_reserved
+from coord.base.wire.numbers import OpCode, WatcherType
+from coord.base.wire.requests import GetChildren2Request, GetDataRequest
+from coord.base.wire.reservations import (
+    ChangeReservationRequest,
+    GetReservationRequest,
+    owner_named,
+)
 from coord.client._base.errors import ClientClosed
 from coord.client._base.znodes import read_znode
 from coord.client._connection.pipeline import Pending
@@ -50,12 +60,6 @@ from coord.client._locks.queue.order import Listing
 from coord.client._locks.queue.queue_view import persistent_among
 from coord.client._requests.calls import Calls
 from coord.client._session.watch_registry import Waiter
-from coord.frozen import define, frozen
-from coord.wire.errors import SessionExpired, ThrottledOp, ZooKeeperError
-from coord.wire.locks.holders import has_left, holds_when_first, is_reserved
-from coord.wire.numbers import OpCode, WatcherType
-from coord.wire.requests import GetChildren2Request, GetDataRequest
-from coord.wire.reservations import ChangeReservationRequest, GetReservationRequest, owner_named
 
 FREE_SECONDS: Final = 0.3
 RETURN_SECONDS: Final = 0.5

@@ -26,6 +26,7 @@ from typing import Generic, Self, TypeVar
 import attrs
 import trio
 
+from coord.base.frozen import define, record
 from coord.client._base.diagnosis.completion import Curated
 from coord.client._base.diagnosis.pickling import Unpicklable
 from coord.client._base.diagnosis.standstill import watch_end
@@ -46,7 +47,6 @@ from coord.client._requests.calls import Calls
 from coord.client._requests.steps import Run, Steps, TaskStep
 from coord.client._requests.waiting import NO_LIMIT, Deadlines, time_limit
 from coord.client._znodes.transactions import Guard
-from coord.frozen import define, record
 
 _TIMEOUTS = (TimeoutError, trio.TooSlowError)
 """How a deadline ends a body that it does not cancel from outside, such as a thread's."""

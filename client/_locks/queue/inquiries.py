@@ -24,12 +24,12 @@ from typing import Final
 
 import trio
 
+from coord.base.wire.errors import ZooKeeperError
 from coord.client._base.errors import ClientClosed
 from coord.client._base.instruments import State
 from coord.client._locks.queue.local_waiters import LocalQueue
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import TRY_SECONDS, TURN_SECONDS, Deadlines
-from coord.wire.errors import ZooKeeperError
 
 LOOKS_MAX: Final = 4
 """A lock or a permit changes hands within three round trips."""

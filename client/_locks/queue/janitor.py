@@ -20,17 +20,8 @@ from typing import Final
 
 import trio
 
-from coord.client._base.errors import ClientClosed, ReplyLost
-from coord.client._base.runtime.spawning import spawn
-from coord.client._base.session import Session
-from coord.client._locks.queue.contender_requests import is_applied
-from coord.client._locks.queue.observed import exchange_at_once, live_connection
-from coord.client._locks.queue.own_znodes import Existence, OwnedName, OwnZnode
-from coord.client._requests.calls import Calls, once_permitted
-from coord.client._requests.steps import Flag, Run, Steps, Timers
-from coord.client._session.sender import AnySender
-from coord.jute import EncodeError
-from coord.wire.errors import (
+from coord.base.jute import EncodeError
+from coord.base.wire.errors import (
     AuthFailed,
     BadVersion,
     NoAuth,
@@ -40,9 +31,18 @@ from coord.wire.errors import (
     Unimplemented,
     ZooKeeperError,
 )
-from coord.wire.locks.names import is_of_a_hold
-from coord.wire.numbers import OpCode
-from coord.wire.requests import GetEphemeralsRequest
+from coord.base.wire.locks.names import is_of_a_hold
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.requests import GetEphemeralsRequest
+from coord.client._base.errors import ClientClosed, ReplyLost
+from coord.client._base.runtime.spawning import spawn
+from coord.client._base.session import Session
+from coord.client._locks.queue.contender_requests import is_applied
+from coord.client._locks.queue.observed import exchange_at_once, live_connection
+from coord.client._locks.queue.own_znodes import Existence, OwnedName, OwnZnode
+from coord.client._requests.calls import Calls, once_permitted
+from coord.client._requests.steps import Flag, Run, Steps, Timers
+from coord.client._session.sender import AnySender
 
 PATIENCE_SECONDS: Final = 1.0
 """How long a task waits for its znode to be deleted; at most a third of the session timeout."""

@@ -4,16 +4,16 @@ from collections.abc import Awaitable, Callable, Sequence
 
 import trio
 
+from coord.base.wire.errors import NodeExists, NoNode, NotReadOnly, ThrottledOp
+from coord.base.wire.multi import MultiOperation
+from coord.base.wire.numbers import CreateFlag, OpCode
+from coord.base.wire.requests import Create2Reply, CreateRequest
 from coord.client._base.errors import MultiFailed, ReplyLost
 from coord.client._connection.pipeline import Pending
 from coord.client._locks.queue.own_znodes import OwnZnode
 from coord.client._requests.calls import PAUSE_SECONDS, Calls
 from coord.client._znodes import multi
 from coord.client._znodes.transactions import replies_of
-from coord.wire.errors import NodeExists, NoNode, NotReadOnly, ThrottledOp
-from coord.wire.multi import MultiOperation
-from coord.wire.numbers import CreateFlag, OpCode
-from coord.wire.requests import Create2Reply, CreateRequest
 
 SETBACKS = (NoNode, NodeExists, ReplyLost, ThrottledOp, NotReadOnly)
 """The errors of a create after which a contender can go on."""

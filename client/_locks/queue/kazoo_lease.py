@@ -15,19 +15,19 @@ takes a lease that is still held. The holder finds out at its next renewal.
 
 import datetime
 
-from coord.client._base.znodes import Znode
-from coord.client._requests.calls import Calls
-from coord.client._znodes import multi
-from coord.lazy import json
-from coord.wire.locks.leases import (
+from coord.base.lazy import json
+from coord.base.wire.locks.leases import (
     KAZOO_DATE,
     OUR_HOLDER,
     SKEW_SECONDS,
     parse_kazoo_lease,
     parse_term,
 )
-from coord.wire.locks.names import KAZOO_LEASE
-from coord.wire.multi import MultiOperation
+from coord.base.wire.locks.names import KAZOO_LEASE
+from coord.base.wire.multi import MultiOperation
+from coord.client._base.znodes import Znode
+from coord.client._requests.calls import Calls
+from coord.client._znodes import multi
 
 NAME = KAZOO_LEASE
 

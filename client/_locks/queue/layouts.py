@@ -38,9 +38,8 @@ from functools import partial
 from types import MappingProxyType
 from typing import Final, Literal, NamedTuple, TypeVar
 
-from coord.client._process.lineage import new_hold_marker
-from coord.lazy import lazy_pattern
-from coord.wire.locks.names import (
+from coord.base.lazy import lazy_pattern
+from coord.base.wire.locks.names import (
     CURATOR_TAGS,
     LOCK_SIGN,
     NUMBER,
@@ -50,6 +49,7 @@ from coord.wire.locks.names import (
     may_be_go,
     sort_names,
 )
+from coord.client._process.lineage import new_hold_marker
 
 LayoutName = Literal["coord", "kazoo", "curator", "zk"]
 """How contenders name their znodes, and so with which libraries they contend: see `Client.lock`.

@@ -4,6 +4,8 @@ import math
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
+from coord.base.frozen import record
+from coord.base.wire.locks.names import Contender, Kind
 from coord.client._base.session import Session
 from coord.client._locks.queue.acquiring import Acquisition
 from coord.client._locks.queue.holding import Acquirer
@@ -14,8 +16,6 @@ from coord.client._locks.queue.own_znodes import OwnZnode
 from coord.client._locks.queue.queue_view import persistent_among
 from coord.client._requests.steps import Run, Steps
 from coord.client._requests.waiting import SINGLE_TRY, Deadlines
-from coord.frozen import record
-from coord.wire.locks.names import Contender, Kind
 
 
 @record

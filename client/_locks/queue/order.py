@@ -7,8 +7,8 @@ writers. Those are its *blockers*.
 from bisect import bisect_left
 from collections.abc import Collection, Iterator, Sequence
 
+from coord.base.wire.locks.names import Contender, sort_names
 from coord.client._base.errors import WouldDeadlock
-from coord.wire.locks.names import Contender, sort_names
 
 _ZOOKEEPERS_LAST = (1 << 31) - 1
 """Once ZooKeeper's counter gets here, it repeats this number and hands out negative ones."""

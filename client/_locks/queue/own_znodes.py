@@ -9,6 +9,7 @@ from enum import Enum, auto
 import trio
 from mypy_extensions import mypyc_attr
 
+from coord.base.wire.errors import NoNode
 from coord.client._base.session import Session
 from coord.client._base.znodes import Znode
 from coord.client._connection.pipeline import Pending
@@ -16,7 +17,6 @@ from coord.client._locks.queue.local_waiters import LocalWaiter
 from coord.client._locks.queue.presence import Presence
 from coord.client._requests.calls import Calls
 from coord.client._znodes import multi
-from coord.wire.errors import NoNode
 
 
 class Existence(Enum):

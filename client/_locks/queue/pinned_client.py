@@ -10,18 +10,18 @@ from typing import Any
 
 import attrs
 
-from coord import jute
+from coord.base import jute
+from coord.base.frozen import frozen
+from coord.base.wire.errors import BadVersion, NoNode
+from coord.base.wire.multi import WRITES, MultiOperation, MultiReply, MultiRequest, MultiResult
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.records import Acl
+from coord.base.wire.requests import Create2Reply, CreateReply, ErrorReply, ExistsRequest
 from coord.client._base.errors import BLOCK_ENDED, LockLost, refusal
 from coord.client._base.session import Session
 from coord.client._connection.pipeline import Decode, Pending
 from coord.client._requests.calls import Calls
 from coord.client._znodes.transactions import Guard
-from coord.frozen import frozen
-from coord.wire.errors import BadVersion, NoNode
-from coord.wire.multi import WRITES, MultiOperation, MultiReply, MultiRequest, MultiResult
-from coord.wire.numbers import OpCode
-from coord.wire.records import Acl
-from coord.wire.requests import Create2Reply, CreateReply, ErrorReply, ExistsRequest
 
 
 @frozen

@@ -8,13 +8,13 @@ is complete only while every watch stands. A lost connection or a change of data
 from collections.abc import Callable, Iterable
 from functools import partial
 
+from coord.base.wire.connection import Reply
+from coord.base.wire.errors import NoNode
+from coord.base.wire.numbers import EventType, OpCode, WatcherType
+from coord.base.wire.requests import ExistsRequest, GetDataRequest
 from coord.client._base.znodes import read_stat
 from coord.client._connection.pipeline import Pending
 from coord.client._session.watch_registry import Waiter, WatchRegistry
-from coord.wire.connection import Reply
-from coord.wire.errors import NoNode
-from coord.wire.numbers import EventType, OpCode, WatcherType
-from coord.wire.requests import ExistsRequest, GetDataRequest
 
 
 class Presence:

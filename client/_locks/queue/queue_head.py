@@ -5,14 +5,19 @@ from contextlib import suppress
 
 import trio
 
+from coord.base.wire.errors import NoNode
+from coord.base.wire.locks.holders import (
+    GRANT_POLL_SECONDS,
+    has_left,
+    holds_when_first,
+    is_reserved,
+)
+from coord.base.wire.numbers import WatcherType
 from coord.client._base.znodes import Stat, parent_of
 from coord.client._locks.queue.lock_queue import LockQueue
 from coord.client._locks.queue.reserving import read_reservation
 from coord.client._requests.calls import Calls
 from coord.client._session.watch_registry import Waiter
-from coord.wire.errors import NoNode
-from coord.wire.locks.holders import GRANT_POLL_SECONDS, has_left, holds_when_first, is_reserved
-from coord.wire.numbers import WatcherType
 
 
 async def head_holds(calls: Calls, path: str, stat: Stat) -> bool:

@@ -14,6 +14,11 @@ from typing import Final
 
 import trio
 
+from coord.base.wire.connection import Reply
+from coord.base.wire.errors import NoNode
+from coord.base.wire.locks.names import Contender, Kind, contender_named, is_doubtful, number_of
+from coord.base.wire.numbers import EventType, OpCode, WatcherType
+from coord.base.wire.requests import DeleteRequest, ExistsRequest, GetChildren2Request
 from coord.client._base.session import Session
 from coord.client._base.znodes import read_stat
 from coord.client._connection.pipeline import Pending
@@ -26,11 +31,6 @@ from coord.client._locks.queue.own_znodes import OwnZnode
 from coord.client._requests.calls import ANSWERS, Calls
 from coord.client._requests.steps import Flag, Steps
 from coord.client._requests.waiting import StillTaken, note_wait
-from coord.wire.connection import Reply
-from coord.wire.errors import NoNode
-from coord.wire.locks.names import Contender, Kind, contender_named, is_doubtful, number_of
-from coord.wire.numbers import EventType, OpCode, WatcherType
-from coord.wire.requests import DeleteRequest, ExistsRequest, GetChildren2Request
 
 FEW: Final = 8
 """With more contenders than this a listing is long: a client avoids asking for one each time."""

@@ -6,6 +6,8 @@ from typing import ClassVar, Final
 import attrs
 import trio
 
+from coord.base.frozen import define
+from coord.base.wire.errors import NoNode, ZooKeeperError
 from coord.client._base.errors import CLOSED, ClientClosed
 from coord.client._base.instruments import Instrument
 from coord.client._base.runtime.proofs import DRIFT, MARGIN
@@ -14,8 +16,6 @@ from coord.client._base.session import with_stall
 from coord.client._locks.queue.holding import BaseHold
 from coord.client._requests.calls import once_permitted
 from coord.client._requests.steps import Steps, TaskStep
-from coord.frozen import define
-from coord.wire.errors import NoNode, ZooKeeperError
 
 CLOCK_CHECK_SECONDS: Final = 1.0
 """The holder reads its clock this often, because the machine may have been suspended."""

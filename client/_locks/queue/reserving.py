@@ -1,6 +1,7 @@
 """Takes, renews and releases reservations: locks that end with a TTL, not with a session.
 
-The servers track the TTL (see `coord.operations.reservations`). The client follows these rules:
+The servers track the TTL (see `coord.core.operations.reservations`). The client follows these
+rules:
 
 1. It requests the grant only after a listing that shows its own znode and no contender ahead.
 2. A waiter has a TTL of a few seconds, so a crashed waiter does not block the queue for long.
@@ -20,25 +21,11 @@ from typing import Final
 
 import trio
 
-from coord.client._base.errors import ClientClosed, Taken
-from coord.client._base.runtime.proofs import DRIFT, MARGIN
-from coord.client._base.runtime.spawning import spawn
-from coord.client._locks.queue import rivals
-from coord.client._locks.queue.contender_requests import deletes, is_applied
-from coord.client._locks.queue.departures import Departed, Departures, OpenTake, Refused
-from coord.client._locks.queue.janitor import Janitor
-from coord.client._locks.queue.order import Listing
-from coord.client._locks.queue.own_znodes import OwnZnode
-from coord.client._locks.queue.queue_view import persistent_among
-from coord.client._requests.calls import Calls, once_permitted, until_answered
-from coord.client._requests.waiting import StillTaken, WaitOver
-from coord.client._session.watch_registry import Waiter
-from coord.client._znodes.transactions import Guard
-from coord.frozen import frozen
-from coord.wire.errors import NoNode, SessionExpired, Unimplemented
-from coord.wire.locks.names import contender_named
-from coord.wire.numbers import ABILITIES_PATH, OpCode, WatcherType
-from coord.wire.reservations import (
+from coord.base.frozen import frozen
+from coord.base.wire.errors import NoNode, SessionExpired, Unimplemented
+from coord.base.wire.locks.names import contender_named
+from coord.base.wire.numbers import ABILITIES_PATH, OpCode, WatcherType
+from coord.base.wire.reservations import (
     ABILITY,
     DATA_BYTES_MAX,
     PATH_BYTES_MAX,
@@ -53,6 +40,20 @@ from coord.wire.reservations import (
     owner_of,
     seal_of,
 )
+from coord.client._base.errors import ClientClosed, Taken
+from coord.client._base.runtime.proofs import DRIFT, MARGIN
+from coord.client._base.runtime.spawning import spawn
+from coord.client._locks.queue import rivals
+from coord.client._locks.queue.contender_requests import deletes, is_applied
+from coord.client._locks.queue.departures import Departed, Departures, OpenTake, Refused
+from coord.client._locks.queue.janitor import Janitor
+from coord.client._locks.queue.order import Listing
+from coord.client._locks.queue.own_znodes import OwnZnode
+from coord.client._locks.queue.queue_view import persistent_among
+from coord.client._requests.calls import Calls, once_permitted, until_answered
+from coord.client._requests.waiting import StillTaken, WaitOver
+from coord.client._session.watch_registry import Waiter
+from coord.client._znodes.transactions import Guard
 
 WAIT_SECONDS: Final = 5.0
 WAITERS_PER_SECOND: Final = 200

@@ -9,14 +9,14 @@ the other. A lease begins under the lock at its path, so it waits for a lock's h
 import re
 from collections.abc import Collection
 
+from coord.base.wire.locks.leases import alive_beside
+from coord.base.wire.locks.names import BARE_KAZOO, LOCK_SIGN, TERM
+from coord.base.wire.reservations import SIGN
 from coord.client._base.session import Session
 from coord.client._locks.queue import kazoo_lease
 from coord.client._locks.queue.layouts import LayoutName
 from coord.client._locks.queue.own_znodes import OwnZnode
 from coord.client._requests.calls import Calls
-from coord.wire.locks.leases import alive_beside
-from coord.wire.locks.names import BARE_KAZOO, LOCK_SIGN, TERM
-from coord.wire.reservations import SIGN
 
 _PERMITS: dict[LayoutName, tuple[str, str]] = {
     "coord": ("permits", rf"(?!{LOCK_SIGN}|{SIGN})[0-9a-f]{{32}}-[0-9a-f]{{16}}-\d{{10,}}"),

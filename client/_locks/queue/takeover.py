@@ -18,12 +18,12 @@ from typing import Final
 
 import trio
 
+from coord.base.wire.errors import NoAuth
+from coord.base.wire.reservations import Act, Stage
 from coord.client._base.runtime.proofs import DRIFT
 from coord.client._locks.queue.reserving import ReservationKey, Reservations
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import Deadlines, WaitOver
-from coord.wire.errors import NoAuth
-from coord.wire.reservations import Act, Stage
 
 _BRIDGE: Final = "\0bridge"
 

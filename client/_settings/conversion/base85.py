@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 
+from coord.base.lazy import lazy_pattern
 from coord.client._settings.conversion.problems import Misfit
-from coord.lazy import lazy_pattern
 
 MARK = "base85:"
 KEY_LETTERS_MIN = 22

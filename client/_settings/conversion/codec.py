@@ -22,6 +22,9 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar, get_args, get_origin
 
 import attrs
 
+from coord.base.frozen import frozen
+from coord.base.lazy import LazyModule, dataclasses, decimal, json, uuid
+from coord.base.text.duration import seconds_of
 from coord.client._base.errors import PicklableError
 from coord.client._settings.conversion import base85
 from coord.client._settings.conversion.container_advice import how_to_write, with_example
@@ -42,9 +45,6 @@ from coord.client._settings.conversion.tagged_unions import ErrorLocations
 from coord.client._settings.conversion.unknown_keys import settle_omissible_items, validated
 from coord.client._settings.conversion.yaml_format import NoYaml, from_yaml, to_yaml
 from coord.client._settings.conversion.yaml_typing import Convert, Misread
-from coord.frozen import frozen
-from coord.lazy import LazyModule, dataclasses, decimal, json, uuid
-from coord.text.duration import seconds_of
 
 if TYPE_CHECKING:
     import cattrs

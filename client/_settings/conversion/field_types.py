@@ -23,7 +23,7 @@ from typing import (
 
 import attrs
 
-from coord.lazy import dataclasses
+from coord.base.lazy import dataclasses
 
 
 class Preprocessed:

@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
-from coord.lazy import json
-from coord.text.textfile import decoded, toml_of
+from coord.base.lazy import json
+from coord.base.text.textfile import decoded, toml_of
 
 EMPTY_TOML = "# no values"
 """Stands for `{}`, which TOML cannot spell."""

@@ -6,7 +6,7 @@ the text: a reader's report has only the kind of fault and the field.
 
 from enum import StrEnum
 
-from coord.frozen import frozen
+from coord.base.frozen import frozen
 
 
 class Fault(StrEnum):

@@ -6,11 +6,11 @@ as `!!binary`, whose values the conversion to classes would misread.
 
 from typing import Any
 
+from coord.base.host.installer import install_command
+from coord.base.lazy import json, yaml
+from coord.base.text.textfile import decoded
 from coord.client._settings.conversion.formats import to_json
 from coord.client._settings.conversion.yaml_typing import PREFIX, Convert, Misread, retagged
-from coord.host.installer import install_command
-from coord.lazy import json, yaml
-from coord.text.textfile import decoded
 
 GROWTH_MAX = 1_000_000
 """How many characters expanding aliases may add. Each node counts as its length plus 10."""

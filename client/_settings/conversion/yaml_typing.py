@@ -21,6 +21,7 @@ from enum import Enum, EnumType
 from types import NoneType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin
 
+from coord.base.lazy import yaml
 from coord.client._settings.conversion.field_types import (
     AliasStep,
     Preprocessed,
@@ -35,7 +36,6 @@ from coord.client._settings.conversion.field_types import (
     types_within,
     value_types,
 )
-from coord.lazy import yaml
 
 PREFIX = "tag:yaml.org,2002:"
 

@@ -10,10 +10,10 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final
 
+from coord.base.host import unix
 from coord.cli.child import guardian
 from coord.cli.child.job_environment import job_environment
 from coord.cli.child.running import Child
-from coord.host import unix
 
 if sys.platform != "win32" and (TYPE_CHECKING or unix.IS_HERE):
     from coord.cli.child import descendants

@@ -7,7 +7,7 @@ this process, also with --hosts, in another folder, or with a release that does 
 import os
 from collections.abc import Mapping
 
-from coord.text.env_file import ENV_FILE, env_file_in
+from coord.base.text.env_file import ENV_FILE, env_file_in
 
 
 def job_environment(added: Mapping[str, str]) -> dict[str, str]:

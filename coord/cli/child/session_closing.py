@@ -70,7 +70,7 @@ def _connected(server: Server, tls: TlsFiles | None) -> socket.socket:
         return socket.create_connection(server, ATTEMPT_S)
     from pathlib import Path
 
-    from coord.host.pem import client_context
+    from coord.base.host.pem import client_context
 
     ca, certificate, key = (None if name is None else Path(name) for name in tls[:3])
     context = client_context(ca, certificate, key, check_hostname=tls[3])
@@ -86,7 +86,7 @@ def _log_in(
         body = bytes(4) + _sized(scheme.encode()) + _sized(credential)
         _ask(connection, replies, _AUTH_XID, _AUTH, body)
         return
-    from coord.wire.digest_md5 import answer
+    from coord.base.wire.digest_md5 import answer
 
     user, _, password = credential.decode().partition(":")
     challenge = _ask(connection, replies, 1, _SASL, _sized(b""))[4:]

@@ -8,8 +8,8 @@ import sys
 from collections.abc import Sequence
 from typing import Final
 
+from coord.base.host import unix
 from coord.cli.output import warn
-from coord.host import unix
 
 NOT_FOUND: Final = 127
 NOT_EXECUTABLE: Final = 126

@@ -11,14 +11,8 @@ import attrs
 import click
 import trio
 
-from coord.backup_service.download import copy, write
-from coord.backup_service.following import Following
-from coord.backups.backup_file import BackupError, BackupSummary, read
-from coord.backups.followed_backup import FollowedWriter, Stretch, stretches_in
-from coord.backups.followed_files import MISSING, Damage
-from coord.backups.followed_scrub import FollowedScrub
-from coord.backups.offline import stopped_backup
-from coord.backups.rehearsal import note_rehearsal, rehearse_file, rehearse_folder, rehearsed_s
+from coord.base.text.moment import shown_time
+from coord.base.wire.errors import Unimplemented
 from coord.cli.connecting import client_config, hosts_option, no_answer, run_connected, super_login
 from coord.cli.data.backup_file import described, is_stream, opened, report, source
 from coord.cli.options import FOLDER, PATH, DefaultGroup, duration_option, flag, json_option, option
@@ -37,10 +31,21 @@ from coord.cli.output import (
 )
 from coord.cli.server_errors import while_connected
 from coord.client import ClientConfig, NoAuth, OperationTimeout, ZooKeeperError
-from coord.state.genesis import NewerReleaseError
-from coord.storage.errors import DataFolderError, StorageError
-from coord.text.moment import shown_time
-from coord.wire.errors import Unimplemented
+from coord.core.state.genesis import NewerReleaseError
+from coord.programs.backup_service.download import copy, write
+from coord.programs.backup_service.following import Following
+from coord.server.backups.backup_file import BackupError, BackupSummary, read
+from coord.server.backups.followed_backup import FollowedWriter, Stretch, stretches_in
+from coord.server.backups.followed_files import MISSING, Damage
+from coord.server.backups.followed_scrub import FollowedScrub
+from coord.server.backups.offline import stopped_backup
+from coord.server.backups.rehearsal import (
+    note_rehearsal,
+    rehearse_file,
+    rehearse_folder,
+    rehearsed_s,
+)
+from coord.server.storage.errors import DataFolderError, StorageError
 
 
 @click.group(cls=DefaultGroup)

@@ -2,11 +2,11 @@
 
 from contextlib import AbstractContextManager
 
-from coord.backups.backup_file import BackupError
-from coord.backups.followed_backup import FollowedBackupError
 from coord.cli.output import REFUSED, WRONG, Ends, cannot_be_used, explained
-from coord.state.genesis import NewerReleaseError
-from coord.storage.errors import DamagedTree, DataFolderError, StorageError
+from coord.core.state.genesis import NewerReleaseError
+from coord.server.backups.backup_file import BackupError
+from coord.server.backups.followed_backup import FollowedBackupError
+from coord.server.storage.errors import DamagedTree, DataFolderError, StorageError
 
 
 def data_errors(

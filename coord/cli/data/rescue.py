@@ -7,20 +7,20 @@ from shlex import quote
 
 import click
 
-from coord.backups.catch_up import STALE_ACCEPTED
-from coord.backups.restore import OF_RESERVATIONS, Rescue, Survivor
+from coord.base.text.moment import shown_time
+from coord.base.wire.address import Address
 from coord.cli.connecting import not_known, said_by, tls_of_environment
 from coord.cli.data.data_errors import data_errors
 from coord.cli.options import PATH, flag
 from coord.cli.output import REFUSED, WRONG, give_up, warn
-from coord.consensus.configuration import EnsembleMember, MemberRole, predecessor, shown_number
-from coord.consensus.epochs import number_of, owner_of
-from coord.status.report import Report
-from coord.storage.errors import DamagedLog
-from coord.storage.quarantine import quarantines
-from coord.storage.recovery import way_out
-from coord.text.moment import shown_time
-from coord.wire.address import Address
+from coord.core.consensus.configuration import EnsembleMember, MemberRole, predecessor, shown_number
+from coord.core.consensus.epochs import number_of, owner_of
+from coord.core.status.report import Report
+from coord.server.backups.catch_up import STALE_ACCEPTED
+from coord.server.backups.restore import OF_RESERVATIONS, Rescue, Survivor
+from coord.server.storage.errors import DamagedLog
+from coord.server.storage.quarantine import quarantines
+from coord.server.storage.recovery import way_out
 
 Answers = Mapping[EnsembleMember, Report | None]
 """The status of each other member: None if it was not reached, empty if it reported none."""

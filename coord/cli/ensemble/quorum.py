@@ -11,6 +11,7 @@ from typing import Any
 import attrs
 import click
 
+from coord.base.text.textfile import read_text
 from coord.cli.ensemble import quorum_figures
 from coord.cli.ensemble.quorum_layout import Layout, read_sites
 from coord.cli.ensemble.quorum_sites import print_sites
@@ -26,9 +27,9 @@ from coord.cli.options import (
     option,
     quorum_text,
 )
-from coord.quorums import QuorumError, QuorumSystem, excerpt, greatest_id, parse
-from coord.quorums.decisions import client_table, decided, decision_table
-from coord.quorums.planning import (
+from coord.core.quorums import QuorumError, QuorumSystem, excerpt, greatest_id, parse
+from coord.core.quorums.decisions import client_table, decided, decision_table
+from coord.core.quorums.planning import (
     Assumptions,
     Delays,
     Objective,
@@ -36,11 +37,10 @@ from coord.quorums.planning import (
     analyse,
     look_ahead,
 )
-from coord.quorums.planning.candidates import VOTERS_MAX, baselines, plan_for
-from coord.quorums.planning.migration import Step, migration
-from coord.quorums.site_loss import site_verdicts
-from coord.quorums.tolerance import LiveVoters, named, tolerance
-from coord.text.textfile import read_text
+from coord.core.quorums.planning.candidates import VOTERS_MAX, baselines, plan_for
+from coord.core.quorums.planning.migration import Step, migration
+from coord.core.quorums.site_loss import site_verdicts
+from coord.core.quorums.tolerance import LiveVoters, named, tolerance
 
 ROWS = 12
 """How many quorum systems `plan` prints without --all, in addition to the baselines."""

@@ -9,11 +9,11 @@ import attrs
 from rich.table import Table
 
 from coord.cli.output import table_console
-from coord.quorums import QuorumSystem
-from coord.quorums.expression import Expression, Single, all_of, replicas_of
-from coord.quorums.intersection import TooManyQuorumsError, minimal_quorums, missing_triple
-from coord.quorums.planning import Analysis, Assumptions, Outlook
-from coord.quorums.text import Counting
+from coord.core.quorums import QuorumSystem
+from coord.core.quorums.expression import Expression, Single, all_of, replicas_of
+from coord.core.quorums.intersection import TooManyQuorumsError, minimal_quorums, missing_triple
+from coord.core.quorums.planning import Analysis, Assumptions, Outlook
+from coord.core.quorums.text import Counting
 
 SETS_SHOWN = 4
 _SYNC_NOTE = "each sync closes the fast path for a while"

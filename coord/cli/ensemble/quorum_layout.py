@@ -6,10 +6,10 @@ from collections.abc import Mapping, Sequence
 import attrs
 import click
 
-from coord.quorums import excerpt
-from coord.quorums.planning import Delays
-from coord.quorums.planning.sites import infer_sites
-from coord.quorums.site_loss import voters_by_site
+from coord.core.quorums import excerpt
+from coord.core.quorums.planning import Delays
+from coord.core.quorums.planning.sites import infer_sites
+from coord.core.quorums.site_loss import voters_by_site
 
 
 @attrs.frozen

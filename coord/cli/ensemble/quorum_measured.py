@@ -12,10 +12,10 @@ from coord.cli.ensemble.status_queries import ask_all, config_for_status
 from coord.cli.output import warn
 from coord.client import ClientConfigError
 from coord.client._connection.server_choice import service_of
-from coord.quorums.planning import Delays
-from coord.status.diagnosis import newest_of
-from coord.status.report import Report
-from coord.status.sites import round_trips_of, sites_of
+from coord.core.quorums.planning import Delays
+from coord.core.status.diagnosis import newest_of
+from coord.core.status.report import Report
+from coord.core.status.sites import round_trips_of, sites_of
 
 FEW_FLUSHES = 100
 """Trust the mean flush time only after this many flushes: slow ones at startup distort it."""

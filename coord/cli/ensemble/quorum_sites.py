@@ -7,10 +7,10 @@ from rich.table import Table
 from coord.cli.ensemble.quorum_figures import set_command
 from coord.cli.ensemble.quorum_layout import Layout
 from coord.cli.output import table_console
-from coord.quorums.planning import Analysis
-from coord.quorums.planning.candidates import any_two_sites
-from coord.quorums.planning.sites import SiteFigures
-from coord.quorums.site_loss import SiteLoss, voters_by_site
+from coord.core.quorums.planning import Analysis
+from coord.core.quorums.planning.candidates import any_two_sites
+from coord.core.quorums.planning.sites import SiteFigures
+from coord.core.quorums.site_loss import SiteLoss, voters_by_site
 
 _WITHOUT_SITES = (
     "if a replication quorum fits into one site, losing that site can stop writes and lose"

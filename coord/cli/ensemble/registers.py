@@ -11,9 +11,10 @@ from pathlib import Path
 from click import UsageError
 from rich.table import Table
 
+from coord.base.text.textfile import read_toml
 from coord.cli.output import table_console
-from coord.quorums import QuorumError, excerpt
-from coord.quorums.decisions import (
+from coord.core.quorums import QuorumError, excerpt
+from coord.core.quorums.decisions import (
     UNKNOWN,
     Decision,
     DecisionTable,
@@ -22,10 +23,9 @@ from coord.quorums.decisions import (
     decided,
     verdict,
 )
-from coord.quorums.expression import replicas_of
-from coord.quorums.grammar import Tokens, read_expression
-from coord.quorums.intersection import TooManyQuorumsError, minimal_quorums
-from coord.text.textfile import read_toml
+from coord.core.quorums.expression import replicas_of
+from coord.core.quorums.grammar import Tokens, read_expression
+from coord.core.quorums.intersection import TooManyQuorumsError, minimal_quorums
 
 SETS_MAX = 1000
 SERVERS_MAX = 64

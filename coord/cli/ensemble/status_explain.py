@@ -9,9 +9,9 @@ unknown, because the adopted log has replaced those entries.
 
 from collections.abc import Sequence
 
+from coord.base.frozen import frozen
 from coord.cli.ensemble.registers import outcome, print_scene, table_record
-from coord.frozen import frozen
-from coord.quorums.decisions import (
+from coord.core.quorums.decisions import (
     NIL,
     UNKNOWN,
     UNWRITTEN,
@@ -20,10 +20,10 @@ from coord.quorums.decisions import (
     client_table,
     decision_table,
 )
-from coord.quorums.expression import Expression
-from coord.quorums.intersection import TooManyQuorumsError, minimal_quorums
-from coord.status.diagnosis import needed, newest_of
-from coord.status.report import Report
+from coord.core.quorums.expression import Expression
+from coord.core.quorums.intersection import TooManyQuorumsError, minimal_quorums
+from coord.core.status.diagnosis import needed, newest_of
+from coord.core.status.report import Report
 
 SLOTS_SHOWN = 5
 

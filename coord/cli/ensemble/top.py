@@ -14,7 +14,6 @@ from rich.console import Console, Group
 from rich.live import Live
 from rich.table import Table
 
-from coord import admin_requests
 from coord.cli.connecting import client_config, hosts_option, no_answer, run_connected, super_login
 from coord.cli.ensemble.status_queries import ask_all
 from coord.cli.options import flag, json_option
@@ -30,7 +29,8 @@ from coord.cli.output import (
     warn,
 )
 from coord.client import Client, ClientConfig, ZooKeeperError
-from coord.status.diagnosis import members_of
+from coord.core.status.diagnosis import members_of
+from coord.programs import admin_requests
 
 TABLES: Final = {"users": "user", "hosts": "host", "subtrees": "subtree"}
 FIGURES: Final = {

@@ -11,15 +11,15 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from urllib.parse import quote
 
+from coord.base.frozen import define
+from coord.base.host.pem import read_pem
+from coord.base.host.pem_blocks import blocks_in
+from coord.base.text.env_file import ENV_FILE
 from coord.cli.connecting import client_config
 from coord.cli.new_files import write_all
 from coord.cli.output import REFUSED, WRONG, cannot_be_used, explained, give_up, warn
 from coord.client import ClientConfig, Tls
 from coord.client._base.client_config import Hosts
-from coord.frozen import define
-from coord.host.pem import read_pem
-from coord.host.pem_blocks import blocks_in
-from coord.text.env_file import ENV_FILE
 
 
 @define

@@ -3,8 +3,8 @@
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from coord.state.access import EVERYBODY
-from coord.wire.requests import GranteeTold, LoginUse
+from coord.base.wire.requests import GranteeTold, LoginUse
+from coord.core.state.access import EVERYBODY
 
 NOT_COUNTED: Final = "this server's release cannot count them, so upgrade it to see their number"
 

@@ -26,9 +26,9 @@ from coord.cli.output import (
     warn,
 )
 from coord.client import Client
-from coord.failover import operations
-from coord.failover.rules.standing import Standing, Verdict, advice, status_record, verdict
-from coord.failover.znodes import RefusedError
+from coord.programs.failover import operations
+from coord.programs.failover.rules.standing import Standing, Verdict, advice, status_record, verdict
+from coord.programs.failover.znodes import RefusedError
 lazy from coord.cli.znodes.reviewing import in_session  # a restarting sidecar has no time for it
 
 _EXIT_STATUSES: Final = {Verdict.WELL: 0, Verdict.AT_RISK: 5, Verdict.DOWN: NOT_YET}

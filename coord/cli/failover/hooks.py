@@ -6,7 +6,7 @@ import click
 
 from coord.cli.failover.running import first_memory, run_sidecar, sidecar_options
 from coord.cli.options import parsed
-from coord.failover.hooks import Hooks, run_hook
+from coord.programs.failover.hooks import Hooks, run_hook
 
 
 def _line(text: str) -> str:

@@ -18,14 +18,14 @@ from coord.cli.failover.running import (
 )
 from coord.cli.options import Group, combined, parsed
 from coord.cli.output import REFUSED, WRONG, explained, give_up, warn
-from coord.failover.driver import StepError, address_of
-from coord.failover.rules.voting import VOTERS
-lazy from coord.failover.postgres import debian
-lazy from coord.failover.postgres.copy import Copy
-lazy from coord.failover.postgres.driver import PostgresDriver
-lazy from coord.failover.postgres.rewinding import rewind_on_request
-lazy from coord.failover.postgres.server import Server
-lazy from coord.failover.postgres.source import words_in
+from coord.programs.failover.driver import StepError, address_of
+from coord.programs.failover.rules.voting import VOTERS
+lazy from coord.programs.failover.postgres import debian
+lazy from coord.programs.failover.postgres.copy import Copy
+lazy from coord.programs.failover.postgres.driver import PostgresDriver
+lazy from coord.programs.failover.postgres.rewinding import rewind_on_request
+lazy from coord.programs.failover.postgres.server import Server
+lazy from coord.programs.failover.postgres.source import words_in
 
 _option = partial(click.option, show_envvar=True)
 _folder_option = partial(_option, metavar="FOLDER", type=click.Path(readable=False, path_type=Path))

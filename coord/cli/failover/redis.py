@@ -9,8 +9,8 @@ import click
 
 from coord.cli.failover.running import demand_extra, first_memory, run_sidecar, sidecar_options
 from coord.cli.options import Group
-lazy from coord.failover.redis.driver import RedisDriver
-lazy from coord.failover.redis.link import Login
+lazy from coord.programs.failover.redis.driver import RedisDriver
+lazy from coord.programs.failover.redis.link import Login
 
 _option = partial(click.option, show_envvar=True)
 _file_option = partial(_option, metavar="FILE", type=click.Path(exists=True, dir_okay=False))

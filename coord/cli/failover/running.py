@@ -10,19 +10,19 @@ from typing import Any, NoReturn
 import click
 import trio
 
+from coord.base.host.clock import boottime
+from coord.base.host.installer import install_command
 from coord.cli.connecting import client_config, demand_dev_if_guessed, hosts_option, no_answer
 from coord.cli.options import duration_option, parsed, path_argument
 from coord.cli.output import REFUSED, UNAVAILABLE, WRONG, explained, give_up, warn
 from coord.cli.server_errors import refusal_text
 from coord.client import ClientConfig, ZooKeeperError, connect
-from coord.failover.driver import Driver, address_of
-from coord.failover.rules import timing
-from coord.failover.rules.memory import Memory
-from coord.failover.rules.state import Report
-from coord.failover.sidecar import Sidecar, this_host
-from coord.failover.znodes import RefusedError
-from coord.host.clock import boottime
-from coord.host.installer import install_command
+from coord.programs.failover.driver import Driver, address_of
+from coord.programs.failover.rules import timing
+from coord.programs.failover.rules.memory import Memory
+from coord.programs.failover.rules.state import Report
+from coord.programs.failover.sidecar import Sidecar, this_host
+from coord.programs.failover.znodes import RefusedError
 
 
 def word(text: str) -> str:

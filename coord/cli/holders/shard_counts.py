@@ -5,11 +5,11 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
+from coord.base.parallel import results_of
+from coord.base.wire.locks.shard_groups import DEFINITION, LOCKS, MEMBERS, group_above, shards_in
 from coord.cli.holders.survey import Survey
 from coord.client import Client, NoAuth, NoNode
 from coord.client._base.znodes import child_of
-from coord.parallel import results_of
-from coord.wire.locks.shard_groups import DEFINITION, LOCKS, MEMBERS, group_above, shards_in
 
 
 class ShardCount(NamedTuple):

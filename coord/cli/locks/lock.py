@@ -6,6 +6,8 @@ from typing import Any, Final, Literal
 
 import click
 
+from coord.base.lazy import lasting_imports
+from coord.base.text.duration import seconds_of
 from coord.cli.connecting import hosts_option
 from coord.cli.options import (
     LeadingOption,
@@ -17,8 +19,6 @@ from coord.cli.options import (
     parsed,
 )
 from coord.cli.output import NOT_YET
-from coord.lazy import lasting_imports
-from coord.text.duration import seconds_of
 
 LAYOUTS: Final = ("coord", "kazoo", "curator", "zk")
 """The values of `client.LayoutName`."""

@@ -4,9 +4,9 @@ import sys
 
 import click
 
+from coord.base.lazy import lasting_imports
 from coord.cli.connecting import hosts_option
 from coord.cli.options import flag, json_option, path_argument
-from coord.lazy import lasting_imports
 
 
 @click.command()

@@ -8,6 +8,8 @@ from typing import Any, Final
 import attrs
 import trio
 
+from coord.base.text.moment import shown_time
+from coord.base.wire.locks.holders import GRANT_POLL_SECONDS
 from coord.cli.holders.shard_counts import shard_counts
 from coord.cli.holders.survey import Lock, Party, Survey, is_queued, kazoo_waiters_path
 from coord.cli.locks.summary import Row, shard_lines, summaries
@@ -18,8 +20,6 @@ from coord.cli.znode_format import data_record
 from coord.cli.znodes.put_get import catch_up
 from coord.client import Client, Event, NoAuth, NoNode
 from coord.client._base.znodes import parent_of
-from coord.text.moment import shown_time
-from coord.wire.locks.holders import GRANT_POLL_SECONDS
 
 HEADINGS: Final = ("PATH", "KIND", "STATE", "TOKEN", "SINCE", "WHO")
 PAUSE_S: Final = 0.1
@@ -190,7 +190,7 @@ async def _without_sidecars(zk: Client, locks: list[Lock]) -> list[Lock]:
     """Leave out the lock that the sidecars of a fail-over share: it is a part of their group."""
     if not any(each.kind == "read/write lock" for each in locks):
         return locks
-    from coord.failover.znodes import ALIVE, STATE, is_election  # late: it loads cattrs
+    from coord.programs.failover.znodes import ALIVE, STATE, is_election  # late: it loads cattrs
 
     hidden = set()
     for path in {each.path for each in locks if each.path.endswith(ALIVE)}:

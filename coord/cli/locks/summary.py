@@ -2,12 +2,12 @@
 
 from collections.abc import Iterator, Sequence
 
+from coord.base.text.difference import visible
+from coord.base.text.moment import shown_time
+from coord.base.wire.locks.holders import is_worth_summary
 from coord.cli.holders.shard_counts import ShardCount
 from coord.cli.holders.survey import Lock, Party
 from coord.client._base.znodes import parent_of
-from coord.text.difference import visible
-from coord.text.moment import shown_time
-from coord.wire.locks.holders import is_worth_summary
 
 Row = tuple[str, ...]
 

@@ -18,7 +18,7 @@ import time
 from contextlib import ExitStack, suppress
 from typing import Final
 
-from coord.wire.address import Address
+from coord.base.wire.address import Address
 
 POLL_S: Final = 0.1
 RELAYED_MAX: Final = 64

@@ -11,8 +11,8 @@ from contextlib import suppress
 
 import attrs
 
+from coord.base.wire.address import Address
 from coord.cli.serve.dev_console import is_claimed, spare_address
-from coord.wire.address import Address
 
 
 @attrs.define

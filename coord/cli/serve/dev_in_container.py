@@ -10,7 +10,7 @@ import click
 
 from coord.cli.output import warn
 from coord.cli.serve.dev import dev
-from coord.storage.file_systems import mount_of
+from coord.server.storage.file_systems import mount_of
 
 _REACHABLE: Final = ("--host", "0.0.0.0", "--console", "--http")
 

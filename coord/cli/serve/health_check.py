@@ -71,8 +71,8 @@ def _ask_dev(words: list[str]) -> int:
 
 
 def _ask_gateway(words: list[str]) -> int:
+    from coord.base.wire.address import Address
     from coord.cli.serve.http import http
-    from coord.wire.address import Address
 
     options = http.make_context("http", words, resilient_parsing=True).params
     scheme = "https" if options["certificate"] else "http"
@@ -84,9 +84,9 @@ def print_mode(file: Path) -> int:
 
     Health checks call this. A replica that is behind passes: a restart would only set it back.
     """
-    from coord.config import ConfigError, load
-    from coord.config.credentials import status_context
-    from coord.status.report import report_in
+    from coord.core.status.report import report_in
+    from coord.server.config import ConfigError, load
+    from coord.server.config.credentials import status_context
 
     logging.disable(logging.WARNING)
     with suppress(ConfigError, OSError):

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import click
 
+from coord.base.lazy import lasting_imports
 from coord.cli.connecting import client_config, hosts_option
 from coord.cli.options import PATH, option
 from coord.cli.output import give_up
 from coord.cli.serve.log_output import log_options, logging_to_stderr
-from coord.lazy import lasting_imports
 
 
 @click.command()
@@ -53,17 +53,17 @@ def http(  # noqa: PLR0913
     with lasting_imports():
         import asyncio  # noqa: TID251  (uvicorn needs it)
 
-        from coord.gateway.uvicorn_check import UnfitUvicornError, check_uvicorn
+        from coord.programs.gateway.uvicorn_check import UnfitUvicornError, check_uvicorn
 
         try:
             asyncio.run(check_uvicorn())  # before the imports that an unfit uvicorn would break
         except UnfitUvicornError as error:
             give_up(str(error), 2)
 
-        from coord.gateway import process
-        from coord.gateway.certificate import Certificate
-        from coord.host.pem import read_anew
-        from coord.wire.address import Address
+        from coord.base.host.pem import read_anew
+        from coord.base.wire.address import Address
+        from coord.programs.gateway import process
+        from coord.programs.gateway.certificate import Certificate
 
     if (hangups := click.get_current_context().obj) is not None:
         hangups.pass_on(read_anew)

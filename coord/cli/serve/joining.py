@@ -7,12 +7,12 @@ import attrs
 import trio
 
 from coord import client
-from coord.admin_requests import alter
+from coord.base.wire.address import Address
+from coord.base.wire.requests import MemberTold, ReconfigRequest
 from coord.cli.connecting import said_by, shown, tls_of_file
-from coord.config import Config, ReplicaConfig
-from coord.server import StartError
-from coord.wire.address import Address
-from coord.wire.requests import MemberTold, ReconfigRequest
+from coord.programs.admin_requests import alter
+from coord.server.config import Config, ReplicaConfig
+from coord.server.main import StartError
 
 LOG = logging.getLogger("coord.cli.joining")
 ASK_AGAIN_S: Final = 1.0

@@ -8,8 +8,8 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from coord.host.files import matching
-from coord.storage.file_systems import is_anonymous, mount_of
+from coord.base.host.files import matching
+from coord.server.storage.file_systems import is_anonymous, mount_of
 
 
 def misplaced_file(expected: Path, volume: Path) -> str:

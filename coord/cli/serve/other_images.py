@@ -13,8 +13,8 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
-from coord.config.zoo_cfg import properties, security_keys
-from coord.host.files import is_file, is_there, matching, may_be_file
+from coord.base.host.files import is_file, is_there, matching, may_be_file
+from coord.server.config.zoo_cfg import properties, security_keys
 
 HOME: Final = "coord"
 """The subfolder of ZooKeeper's dataDir that holds all that coord writes."""

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import click
 
+from coord.base.lazy import lasting_imports
 from coord.cli.options import PATH, flag
 from coord.cli.serve.log_output import log_options, logging_to_stderr
 from coord.cli.sighup import Hangups
-from coord.lazy import lasting_imports
 
 
 @click.command()
@@ -38,8 +38,8 @@ def serve(config: Path, join: str, log_level: str, log_format: str, *, check: bo
         with logging_to_stderr(log_level, log_format):
             sys.exit(checking.check(config, join))
     with lasting_imports():
+        from coord.base.host.pem import read_anew
         from coord.cli.serve.serving import run_replica
-        from coord.host.pem import read_anew
 
     hangups: Hangups = click.get_current_context().obj
     hangups.pass_on(read_anew)

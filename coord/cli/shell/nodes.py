@@ -4,6 +4,10 @@ from base64 import b64decode, b64encode
 from collections.abc import Iterator
 from typing import Final, TypeVar
 
+from coord.base.text.difference import difference
+from coord.base.text.duration import seconds_of
+from coord.base.wire.numbers import letters_of
+from coord.base.wire.records import acl_of_text
 from coord.cli.holders.breaking import delete_with_locks
 from coord.cli.shell import walks
 from coord.cli.shell.shell import Shell
@@ -12,10 +16,6 @@ from coord.cli.znode_format import data_record, record, stat_record, stat_text
 from coord.client import Acl, BadVersion, NodeExists, NoNode
 from coord.client._base.znodes import parent_of
 from coord.client._settings.typed import from_json
-from coord.text.difference import difference
-from coord.text.duration import seconds_of
-from coord.wire.numbers import letters_of
-from coord.wire.records import acl_of_text
 
 BATCH: Final = 1000
 """Deletes per transaction, as in zkCli.sh."""

@@ -22,10 +22,10 @@ from prompt_toolkit.lexers import Lexer
 from prompt_toolkit.output import ColorDepth
 from prompt_toolkit.patch_stdout import StdoutProxy
 
+from coord.base.host import unix
 from coord.cli.shell.shell import Shell
 from coord.cli.shell.syntax import quoted, split
 from coord.client import ClientClosed, State, ZooKeeperError
-from coord.host import unix
 
 SECRET: Final = "addauth"
 """Lines that start with this may hold a password, and are not saved in the history file."""

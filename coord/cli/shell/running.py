@@ -10,11 +10,11 @@ from typing import BinaryIO, NoReturn
 
 import trio
 
+from coord.base.text.textfile import UnknownEncoding, lines_of
 from coord.cli.output import explained
 from coord.cli.shell.output import Output
 from coord.cli.shell.shell import DONE, Shell
 from coord.cli.shell.table import COMMANDS
-from coord.text.textfile import UnknownEncoding, lines_of
 
 
 def run_shell(

@@ -6,13 +6,13 @@ from typing import Final
 import attrs
 
 from coord import __version__
+from coord.base.text.textfile import read_text
+from coord.base.wire.address import members
 from coord.cli.shell.shell import Shell
 from coord.cli.shell.syntax import Arguments, UsageError, command, split, whole
 from coord.cli.shell.watches import KINDS
 from coord.cli.znode_format import data_record
 from coord.client import NoWatcher
-from coord.text.textfile import read_text
-from coord.wire.address import members
 
 MODES: Final = {"PERSISTENT": False, "PERSISTENT_RECURSIVE": True}
 """Maps each mode of addWatch to whether it is recursive."""

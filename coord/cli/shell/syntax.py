@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
-from coord.frozen import frozen
+from coord.base.frozen import frozen
 
 Action = Callable[[Any, "Arguments"], Awaitable[None]]
 """Runs a command. The first argument is the `Shell`, which cannot be imported here."""

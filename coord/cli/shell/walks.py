@@ -7,11 +7,11 @@ from typing import Final, NamedTuple
 
 import trio
 
+from coord.base.parallel import for_each, race
 from coord.cli.holders.breaking import Work, delete_with_locks
 from coord.cli.holders.survey import is_queued
 from coord.cli.shell.output import Output, ProgressBar
 from coord.client import Acl, Client, NoNode, NotEmpty, ZooKeeperError
-from coord.parallel import for_each, race
 
 AT_ONCE: Final = 500
 AHEAD_MAX: Final = 10 * AT_ONCE

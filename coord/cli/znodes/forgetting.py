@@ -6,7 +6,9 @@ from typing import Any, Final
 import attrs
 import click
 
-from coord.admin_requests import history_answers, set_forget_mark
+from coord.base.frozen import define
+from coord.base.text.difference import visible
+from coord.base.wire.requests import HistoryRequest
 from coord.cli.connecting import client_config, hosts_option
 from coord.cli.options import flag
 from coord.cli.output import REFUSED, WRONG, explained, give_up, warn
@@ -14,12 +16,10 @@ from coord.cli.znodes.reviewing import confirm, in_session, show
 from coord.client import Client, NoAuth, NoNode
 from coord.client._base.znodes import child_of, is_mark
 from coord.client._settings.releases import is_report
-from coord.frozen import define
-from coord.history.changes import Action
-from coord.operations.forgetting import PATH_BYTES_MAX
-from coord.state.paths import is_path
-from coord.text.difference import visible
-from coord.wire.requests import HistoryRequest
+from coord.core.operations.forgetting import PATH_BYTES_MAX
+from coord.core.state.paths import is_path
+from coord.programs.admin_requests import history_answers, set_forget_mark
+from coord.server.history.changes import Action
 
 COPIES: Final = (
     "Copies remain in the live znode, in backups, in each replica's log until it is trimmed, in"

@@ -8,11 +8,11 @@ import pytest
 import trio
 from click.testing import CliRunner
 
-from coord.backups.followed_files import MISSING, Damage
-from coord.backups.rehearsal import note_rehearsal
+from coord.base.wire.errors import NoAuth, OperationTimeout
 from coord.cli.data.backup import _report_damage, backup
 from coord.cli.data.restore import restore
-from coord.wire.errors import NoAuth, OperationTimeout
+from coord.server.backups.followed_files import MISSING, Damage
+from coord.server.backups.rehearsal import note_rehearsal
 from tests.backups.followed_folders import flip, kept
 
 __all__ = ["kept"]

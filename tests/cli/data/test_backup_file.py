@@ -6,10 +6,10 @@ from contextlib import redirect_stderr, redirect_stdout, suppress
 
 import pytest
 
-from coord.backups.backup_file import BackupSummary
+from coord.base.wire.errors import BadArguments
 from coord.cli.data import backup_file
 from coord.cli.data.backup_file import opened
-from coord.wire.errors import BadArguments
+from coord.server.backups.backup_file import BackupSummary
 
 
 def test_a_pipe_a_device_and_a_link_stay_what_they_are(tmp_path):

@@ -3,14 +3,14 @@
 import pytest
 from click.testing import CliRunner
 
-from coord.backups.followed_backup import FollowedBackupError
 from coord.cli.data.data_errors import data_errors
 from coord.cli.data.export import export
 from coord.cli.data.importing import import_
 from coord.cli.data.migrate import migrate
 from coord.cli.data.restore import restore
-from coord.state.genesis import NewerReleaseError
-from coord.storage.errors import DataFolderError, DiskFull
+from coord.core.state.genesis import NewerReleaseError
+from coord.server.backups.followed_backup import FollowedBackupError
+from coord.server.storage.errors import DataFolderError, DiskFull
 
 CONFIG = """id = 1
 data_dir = "data"

@@ -6,12 +6,12 @@ from types import SimpleNamespace
 import attrs
 import pytest
 
-from coord.backups.restore import Rescue
 from coord.cli.data.rescue import _ask_others, _to_stop_first, rescue
-from coord.consensus.configuration import Configuration, shown_number
-from coord.consensus.epochs import make_epoch
-from coord.storage.quarantine import Cause, impose
-from coord.storage.storage import Storage
+from coord.core.consensus.configuration import Configuration, shown_number
+from coord.core.consensus.epochs import make_epoch
+from coord.server.backups.restore import Rescue
+from coord.server.storage.quarantine import Cause, impose
+from coord.server.storage.storage import Storage
 from tests.backups.restores import survivor
 from tests.cli.others import others_say, run
 from tests.status.rows import report

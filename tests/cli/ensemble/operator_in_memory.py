@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 from coord.cli.ensemble.user import user
 from coord.client import AuthFailed, testing
-from coord.state.genesis import ACCESS_LEVEL
+from coord.core.state.genesis import ACCESS_LEVEL
 from tests.cli.in_memory import SUPER
 
 
@@ -77,7 +77,7 @@ def level():
 async def operator(monkeypatch, with_super_user, autojump_clock, level):
     if level < ACCESS_LEVEL:
         for module in ("operations.queries", "operations.reconfiguration"):
-            monkeypatch.setattr(f"coord.{module}.ACCESS_LEVEL", 1000)
+            monkeypatch.setattr(f"coord.core.{module}.ACCESS_LEVEL", 1000)
     async with testing.ensemble(3) as servers:
         made = Operator(servers, autojump_clock)
         monkeypatch.setattr("coord.cli.ensemble.reconfiguration.run_connected", made.run_connected)

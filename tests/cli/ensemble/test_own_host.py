@@ -6,11 +6,11 @@ from types import SimpleNamespace
 
 import pytest
 
+from coord.base.wire.address import Address
 from coord.cli.connecting import DEFAULT_HOSTS
 from coord.cli.ensemble import own_host
 from coord.cli.ensemble.own_host import _behind_serve, _configurations
-from coord.config import Config, ReplicaConfig
-from coord.wire.address import Address
+from coord.server.config import Config, ReplicaConfig
 from tests.status.rows import report
 
 

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 from coord.cli.ensemble.quorum import quorum, read_delays
 from coord.cli.ensemble.quorum_figures import examples
 from coord.cli.main import main
-from coord.quorums import parse
+from coord.core.quorums import parse
 from tests.quorums.sited import ANY_TWO, delays
 from tests.support.pages import example, page
 

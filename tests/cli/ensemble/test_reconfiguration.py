@@ -7,7 +7,8 @@ import pytest
 import trio
 from click.testing import CliRunner
 
-from coord import jute
+from coord.base import jute
+from coord.base.wire.numbers import OpCode
 from coord.cli.ensemble.reconfiguration import (
     ReconfigClient,
     ReconfigError,
@@ -17,9 +18,8 @@ from coord.cli.ensemble.reconfiguration import (
 )
 from coord.cli.main import main
 from coord.client.testing import Ensemble
-from coord.state.genesis import Settings
-from coord.state.permissions import digest_id
-from coord.wire.numbers import OpCode
+from coord.core.state.genesis import Settings
+from coord.core.state.permissions import digest_id
 
 SUPER = "super:secret"
 

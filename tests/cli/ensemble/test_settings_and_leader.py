@@ -7,7 +7,7 @@ import pytest
 from coord.cli.ensemble.member import member
 from coord.cli.ensemble.reconfiguration import ReconfigClient
 from coord.cli.ensemble.settings_and_leader import _warn_of_dropped, leader, settings
-from coord.state.passwords import digest_id
+from coord.core.state.passwords import digest_id
 from tests.cli.in_memory import kit
 from tests.support.super_user import with_super_user
 

@@ -7,12 +7,12 @@ import ssl
 
 import pytest
 
+from coord.base.host.dns import served_family
+from coord.base.wire.address import Address
 from coord.cli import connecting
 from coord.cli.ensemble import status_queries
 from coord.cli.ensemble.status_queries import one_per_replica
-from coord.host.dns import served_family
-from coord.status.diagnosis import diagnose
-from coord.wire.address import Address
+from coord.core.status.diagnosis import diagnose
 from tests.status.rows import replica, report, reports
 
 MEMBERS = {1: "zk-1:2181", 2: "zk-2:2181", 3: "zk-3:2181"}

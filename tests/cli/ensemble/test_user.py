@@ -7,11 +7,11 @@ from contextlib import AsyncExitStack
 
 import pytest
 
+from coord.base.wire.numbers import OpCode
 from coord.cli.ensemble.settings_and_leader import settings
 from coord.cli.ensemble.user import user
-from coord.state.genesis import ACCESS_LEVEL
-from coord.state.passwords import digest_id
-from coord.wire.numbers import OpCode
+from coord.core.state.genesis import ACCESS_LEVEL
+from coord.core.state.passwords import digest_id
 from tests.cli.ensemble.operator_in_memory import level, operator
 from tests.support.super_user import with_super_user
 
@@ -179,7 +179,7 @@ async def test_setting_the_same_password_twice_stores_it_once(operator):
 async def test_session_counts_per_password_are_shown_before_a_password_is_removed(
     operator, monkeypatch, slice_sessions
 ):
-    monkeypatch.setattr("coord.operations.users.SLICE_SESSIONS", slice_sessions)
+    monkeypatch.setattr("coord.core.operations.users.SLICE_SESSIONS", slice_sessions)
     await operator.done("add shop --password-stdin", b"old")
     await operator.done("passwd shop --password-stdin", b"new")
     async with AsyncExitStack() as stack:

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from coord.base.wire.numbers import OpCode
 from coord.cli.ensemble.settings_and_leader import settings
 from coord.client import ClientConfig, Tls
-from coord.wire.numbers import OpCode
 from tests.cli.ensemble.operator_in_memory import level, operator
 from tests.support.certificates import Authority
 from tests.support.commands import coord_here

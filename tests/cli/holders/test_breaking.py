@@ -5,6 +5,7 @@ from contextlib import AsyncExitStack, suppress
 import pytest
 import trio
 
+from coord.base.wire.locks.strays import SHIELD
 from coord.cli.holders import breaking
 from coord.cli.holders.survey import Survey
 from coord.cli.shell.output import Output
@@ -12,7 +13,6 @@ from coord.cli.shell.shell import Shell
 from coord.cli.shell.table import COMMANDS
 from coord.client import BadArguments, BadVersion, LockLost, testing
 from coord.client._requests import subtree_delete
-from coord.wire.locks.strays import SHIELD
 
 pytestmark = [pytest.mark.costly, pytest.mark.usefixtures("autojump_clock")]
 

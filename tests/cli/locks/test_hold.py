@@ -12,10 +12,10 @@ import pytest
 import trio
 import trio.testing
 
+from coord.base.wire.numbers import OpCode
 from coord.cli.child import guardian
 from coord.cli.locks.hold import BACKGROUND_S, GRACE_SHARE, SAME_STOP_S, Holding
 from coord.client import testing
-from coord.wire.numbers import OpCode
 from tests.cli.scripted import (
     GRACE_S,
     TIMEOUT_S,

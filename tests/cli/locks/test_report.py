@@ -6,12 +6,12 @@ import os
 import pytest
 import trio
 
+from coord.base.wire.reservations import Act
 from coord.cli.locks.report import LockReport
 from coord.cli.shell.output import Output
 from coord.client import testing
-from coord.failover.rules.state import Election
-from coord.failover.znodes import encoded
-from coord.wire.reservations import Act
+from coord.programs.failover.rules.state import Election
+from coord.programs.failover.znodes import encoded
 from tests.support.reservations import HOUR_MS, first_and_waiting, stay_at_level
 
 

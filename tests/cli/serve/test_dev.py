@@ -10,9 +10,9 @@ import pytest
 import trio
 from click.testing import CliRunner
 
+from coord.base.wire.address import Address
 from coord.cli.serve import dev
 from coord.cli.serve.dev import _EndedError, _Ensemble
-from coord.wire.address import Address
 from tests.cli.scripted import NotedChild
 from tests.support.processes import reserve_ports
 

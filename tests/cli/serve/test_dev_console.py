@@ -3,8 +3,8 @@
 import socket
 from contextlib import ExitStack
 
+from coord.base.wire.address import Address
 from coord.cli.serve.dev_console import claim, relay
-from coord.wire.address import Address
 from tests.support.processes import PATIENCE_S, reserve_ports, wait_for
 
 

@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
+from coord.base.wire.address import Address
 from coord.cli.serve.dev_hints import uses
-from coord.wire.address import Address
 
 USUAL = [Address("127.0.0.1", port) for port in (2181, 2182, 2183)]
 

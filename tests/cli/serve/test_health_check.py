@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 import pytest
 
 from coord.cli.serve import entrypoint, health_check
-from coord.status.four_letter_words import NOT_SERVING
+from coord.core.status.four_letter_words import NOT_SERVING
 from tests.support.certificates import Authority
 from tests.support.commands import coord_here, run_python
 from tests.support.processes import PATIENCE_S, reserve_ports

@@ -6,10 +6,10 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from coord.base.wire.requests import MemberTold
 from coord.cli.serve.joining import joined
 from coord.cli.serve.serving import joining
-from coord.server import StartError
-from coord.wire.requests import MemberTold
+from coord.server.main import StartError
 from tests.backups.restores import config
 
 

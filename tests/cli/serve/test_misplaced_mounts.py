@@ -6,7 +6,7 @@ import pytest
 
 from coord.cli.serve import misplaced_mounts
 from coord.cli.serve.misplaced_mounts import misplaced_file, misplaced_volume
-from coord.storage.file_systems import Mount
+from coord.server.storage.file_systems import Mount
 
 ANONYMOUS = Mount("ext4", f"/var/lib/docker/volumes/{'0f' * 32}/_data")
 NAMED = Mount("ext4", "/var/lib/docker/volumes/shop_coord/_data")

@@ -10,7 +10,7 @@ import pytest
 
 from coord.cli.serve import other_images, zoo_variables
 from coord.cli.serve.zoo_variables import ZooImage
-from coord.config.zoo_cfg import ZooCfg, properties
+from coord.server.config.zoo_cfg import ZooCfg, properties
 from tests.publishing.folders import write
 from tests.support.closed_folders import closed
 

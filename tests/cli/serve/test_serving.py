@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from coord.cli.serve.serving import STOPPED, UNUSABLE, reasons
-from coord.server import NoRoomError, StartError, StopError
+from coord.server.main import NoRoomError, StartError, StopError
 
 
 @pytest.mark.parametrize(

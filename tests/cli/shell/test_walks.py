@@ -4,10 +4,10 @@ import json
 
 import pytest
 
+from coord.base.wire.numbers import OpCode
 from coord.cli.shell.nodes import parse_acl
 from coord.client import NoAuth
 from coord.client._connection.connection import SessionConnection
-from coord.wire.numbers import OpCode
 from tests.cli.shell.in_memory import outcome, shell
 from tests.client.conftest import autojump_clock, fake
 

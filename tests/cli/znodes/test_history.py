@@ -8,8 +8,8 @@ import pytest
 from coord.cli.shell.nodes import parse_acl
 from coord.cli.znodes.history import _gap_text, _last_time_or_zxid, history
 from coord.cli.znodes.reviewing import in_session
-from coord.history.changes import Gap
-from coord.history.reading import read_history
+from coord.server.history.changes import Gap
+from coord.server.history.reading import read_history
 from tests.cli.in_memory import KitCommands
 from tests.history.folders import night
 

@@ -8,7 +8,7 @@ from click.testing import CliRunner
 from coord.cli.shell.nodes import parse_acl
 from coord.cli.znodes.history import history
 from coord.client._settings.releases import digest_of
-from coord.history.queries import decoded
+from coord.server.history.queries import decoded
 from tests.publishing.theatre import Fault, theatre
 
 GOOD = {"a": b"good", "db/b": b"good"}
@@ -25,7 +25,7 @@ def stage(tmp_path):
 @pytest.fixture
 def one_by_one(monkeypatch, stage):
     """After the first release, let a transaction hold only one change."""
-    monkeypatch.setattr("coord.publishing.transactions.EDITS_MAX", 1)
+    monkeypatch.setattr("coord.programs.publishing.transactions.EDITS_MAX", 1)
 
 
 def ctrl_c(number=1):
@@ -123,7 +123,7 @@ def test_after_a_restore_the_refusal_names_it(stage, words):
 
 
 def test_at_the_limit_of_an_answer_the_refusal_names_that(stage, monkeypatch):
-    monkeypatch.setattr("coord.history.queries.ANSWER_BYTES_MAX", 500)
+    monkeypatch.setattr("coord.server.history.queries.ANSWER_BYTES_MAX", 500)
     stage.apply(BAD)
     said = stage.revert().said
     assert "the limit of a replica's answer" in said

@@ -10,11 +10,11 @@ import pytest
 import trio
 
 from coord import client
+from coord.base.wire.errors import InvalidAcl, NoAuth, SessionClosedRequireSaslAuth
+from coord.base.wire.requests import GetDataRequest
 from coord.client import ClientConfig, ClientConfigError, blocking, testing
 from coord.client._base.diagnosis.error_context import ErrorContext
 from coord.client._base.errors import refusal, refused_identity
-from coord.wire.errors import InvalidAcl, NoAuth, SessionClosedRequireSaslAuth
-from coord.wire.requests import GetDataRequest
 from tests.support.commands import run_python
 
 SHOP = "COORD_HOSTS=a,b/app\nCOORD_AUTH=digest:shop:hidden\nCOORD_TLS_CA=ca.pem\n"
@@ -153,4 +153,4 @@ def test_errors_advise_the_file_and_no_variable_that_would_conflict(file):
 
 def test_a_client_without_a_file_does_not_load_the_reader():
     program = "import sys, coord.client as c; c.blocking.shared(); print(*sys.modules)"
-    assert "coord.text.env_file_reader" not in run_python("-c", program).split()
+    assert "coord.base.text.env_file_reader" not in run_python("-c", program).split()

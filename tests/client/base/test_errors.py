@@ -5,9 +5,9 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from coord import client
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.requests import SyncRequest
 from coord.client._base.errors import refusal
-from coord.wire.numbers import OpCode
-from coord.wire.requests import SyncRequest
 
 # Errors name the path that the caller gave, without the chroot that the servers see before it.
 Use = Callable[[client.Client], Awaitable[object]]

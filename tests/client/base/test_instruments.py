@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.wire.numbers import EventType, OpCode
+from coord.base.wire.numbers import EventType, OpCode
 
 NO_NODE, LOST = client.NoNode.code, client.ConnectionLoss.code
 

@@ -10,9 +10,10 @@ import threading
 import attrs
 import pytest
 
-from coord import client, jute
+from coord import client
+from coord.base import jute
+from coord.base.wire.records import StatRecord
 from coord.client._base.znodes import KEPT_STATES_MAX, Nodes, Tree, read_stat, stat_of, writing
-from coord.wire.records import StatRecord
 
 STAT = StatRecord(*range(11))
 

@@ -5,9 +5,9 @@ import math
 import pytest
 import trio
 
+from coord.base.wire.numbers import UserAction
 from coord.cli.ensemble.reconfiguration import ReconfigClient
 from coord.client import testing
-from coord.wire.numbers import UserAction
 from tests.cli.in_memory import SUPER
 from tests.client.comeback.mistakes import change_user
 from tests.client.comeback.table import as_background_thread

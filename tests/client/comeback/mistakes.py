@@ -6,11 +6,11 @@ The end of the block undoes the mistake, but brings no deleted znodes back.
 from contextlib import asynccontextmanager, suppress
 
 from coord import client
+from coord.base.wire.numbers import UserAction
+from coord.base.wire.requests import ChangeUserRequest
 from coord.cli.ensemble.reconfiguration import ReconfigClient
 from coord.cli.ensemble.user_requests import UsersClient
-from coord.state.passwords import SALT_BYTES, digest_id, proof_of, salted
-from coord.wire.numbers import UserAction
-from coord.wire.requests import ChangeUserRequest
+from coord.core.state.passwords import SALT_BYTES, digest_id, proof_of, salted
 
 SHOP = ["digest:shop:hush"]
 CHROOT = "/shop/app"

@@ -9,9 +9,9 @@ import pytest
 import trio
 
 from coord import client
+from coord.base.wire.numbers import OpCode, UserAction
 from coord.client._session.abilities import VISIT_FAILURES, visit
-from coord.state.passwords import digest_id
-from coord.wire.numbers import OpCode, UserAction
+from coord.core.state.passwords import digest_id
 from tests.client.comeback.mistakes import SHOP, change_user, dropped_password
 
 with_three = pytest.mark.parametrize("servers", [3], indirect=True)

@@ -6,8 +6,8 @@ import pytest
 import trio
 
 from coord import client
+from coord.base.wire.numbers import OpCode
 from coord.client import testing
-from coord.wire.numbers import OpCode
 from tests.client.comeback.mistakes import (
     CLOSED,
     SHOP,

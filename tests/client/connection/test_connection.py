@@ -9,7 +9,21 @@ import trio
 import trio.testing
 from trio.testing import memory_stream_pair, wait_all_tasks_blocked
 
-from coord import client, jute
+from coord import client
+from coord.base import jute
+from coord.base.wire.connection import Reply, ServerConnection
+from coord.base.wire.digest_md5 import REALM
+from coord.base.wire.frames import FrameBuffer, encode_frame, encode_notification, encode_reply
+from coord.base.wire.numbers import OpCode, Xid
+from coord.base.wire.pings import NO_PROOF, PROOF
+from coord.base.wire.records import ConnectResponse
+from coord.base.wire.requests import (
+    GetDataRequest,
+    GetEphemeralsReply,
+    SaslReply,
+    SetDataRequest,
+    SyncRequest,
+)
 from coord.client._base.client_config import ClientConfig
 from coord.client._base.runtime.proofs import Proofs
 from coord.client._base.session import Session
@@ -17,19 +31,6 @@ from coord.client._base.znodes import read_stat, read_znode
 from coord.client._connection.connection import SessionConnection, attach, attach_read_only, log_in
 from coord.client._connection.pipeline import ConnectionBroken, Pending
 from coord.client._session.abilities import visit_by
-from coord.wire.connection import Reply, ServerConnection
-from coord.wire.digest_md5 import REALM
-from coord.wire.frames import FrameBuffer, encode_frame, encode_notification, encode_reply
-from coord.wire.numbers import OpCode, Xid
-from coord.wire.pings import NO_PROOF, PROOF
-from coord.wire.records import ConnectResponse
-from coord.wire.requests import (
-    GetDataRequest,
-    GetEphemeralsReply,
-    SaslReply,
-    SetDataRequest,
-    SyncRequest,
-)
 from tests.client.support.connections import attached, dialled, greeting
 from tests.client.support.stub_hold import StubHold
 from tests.client.support.waiting import leave, until_quiet

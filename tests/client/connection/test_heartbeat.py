@@ -7,6 +7,10 @@ is 10 s, and T/100, the tolerance for timers, is 0.6 s.
 import attrs
 import pytest
 
+from coord.base.wire.connection import Reply
+from coord.base.wire.errors import ThrottledOp
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.pings import NO_PROOF, PROOF
 from coord.client._base.runtime.proofs import Proofs
 from coord.client._connection.heartbeat import (
     Demand,
@@ -17,10 +21,6 @@ from coord.client._connection.heartbeat import (
     ServerSilent,
     SilenceCheck,
 )
-from coord.wire.connection import Reply
-from coord.wire.errors import ThrottledOp
-from coord.wire.numbers import OpCode
-from coord.wire.pings import NO_PROOF, PROOF
 
 pytestmark = pytest.mark.short
 

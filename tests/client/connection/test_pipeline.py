@@ -11,6 +11,14 @@ import trio.testing
 from trio.testing import wait_all_tasks_blocked
 
 from coord import client
+from coord.base.wire.connection import ClientState
+from coord.base.wire.frames import encode_reply
+from coord.base.wire.numbers import OpCode, Xid
+from coord.base.wire.requests import (
+    DeleteRequest,
+    SetDataRequest,
+    SyncRequest,
+)
 from coord.client._base.errors import ReplyLost
 from coord.client._connection.connection import SessionConnection
 from coord.client._connection.pipeline import (
@@ -19,14 +27,6 @@ from coord.client._connection.pipeline import (
     UNBATCHED_MAX,
     XID_MAX,
     Pending,
-)
-from coord.wire.connection import ClientState
-from coord.wire.frames import encode_reply
-from coord.wire.numbers import OpCode, Xid
-from coord.wire.requests import (
-    DeleteRequest,
-    SetDataRequest,
-    SyncRequest,
 )
 from tests.client.support.connections import attached
 from tests.client.support.waiting import until_quiet

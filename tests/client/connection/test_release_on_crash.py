@@ -14,11 +14,11 @@ import pytest
 import trio
 
 from coord import client
+from coord.base.host import tcp
+from coord.base.wire.numbers import OpCode
 from coord.client._base.client_config import ClientConfig, ClientConfigError
 from coord.client._connection.release_on_crash import Lifelines
 from coord.client.testing.connections import KitConnection
-from coord.host import tcp
-from coord.wire.numbers import OpCode
 from tests.support.systems.stubs import LIKE
 
 TIMEOUT = 30

@@ -7,13 +7,13 @@ import trio
 import trio.testing
 
 from coord import client
+from coord.base.wire.numbers import OpCode
 from coord.client._connection.server_choice import (
     ATTEMPT_SECONDS,
     ServerList,
     await_names,
     open_any,
 )
-from coord.wire.numbers import OpCode
 from tests.support.descriptors import readable
 
 
@@ -31,7 +31,7 @@ async def test_the_wait_for_names_ends_with_the_first_address(autojump_clock, mo
         if host == "unknown":
             raise OSError
 
-    monkeypatch.setattr("coord.host.dns.look_up", look_up)
+    monkeypatch.setattr("coord.base.host.dns.look_up", look_up)
     await await_names([("unknown", 1), ("slow", 2), ("quick", 3)])
     assert trio.current_time() == 2
 

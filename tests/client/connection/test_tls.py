@@ -7,7 +7,7 @@ import trio
 
 from coord.client import Away, Tls
 from coord.client._base.client_config import encrypted
-from coord.config import credentials
+from coord.server.config import credentials
 from tests.client.support.waiting import is_waited_for
 from tests.support.certificates import Authority
 from tests.support.systems.stubs import is_like_windows

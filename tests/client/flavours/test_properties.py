@@ -12,11 +12,11 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from coord import client
+from coord.base.host.clock import boottime
 from coord.client import blocking, testing
 from coord.client._flavours.asyncio_tasks import ASYNCIO
 from coord.client._flavours.proxies import FOR_TRIO, is_remote
 from coord.client._flavours.threads import THREADS
-from coord.host.clock import boottime
 from tests.client.flavours.stubs import CLASSES
 from tests.support.processes import PATIENCE_S
 

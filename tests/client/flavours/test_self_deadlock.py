@@ -15,11 +15,11 @@ from contextvars import Context
 import pytest
 
 from coord import client
+from coord.base.host.clock import monotonic
 from coord.client import blocking, testing
 from coord.client._base.diagnosis import standstill
 from coord.client._base.diagnosis.self_deadlock import PARENTS, PARENTS_MAX, note_parent
 from coord.client._flavours import bridge, thread_calls
-from coord.host.clock import monotonic
 from tests.client.flavours.asyncio_loop import in_asyncio
 from tests.client.support.waiting import compute_until
 

@@ -10,7 +10,7 @@ import attrs
 import trio
 
 from coord import client
-from coord.wire.numbers import OpCode
+from coord.base.wire.numbers import OpCode
 from tests.client.support.fake import Fake
 
 READS = {OpCode.EXISTS, OpCode.GET_DATA, OpCode.GET_CHILDREN2, OpCode.PING, OpCode.REMOVE_WATCHES}

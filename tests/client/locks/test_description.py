@@ -6,10 +6,10 @@ from functools import partial
 import pytest
 import trio
 
+from coord.base.wire.numbers import OpCode
 from coord.client import NoNode, testing
 from coord.client._locks.description import describe
 from coord.client._locks.queue.layouts import SEEN
-from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers, layouts
 from tests.client.support.waiting import is_waited_for, until_quiet
 

@@ -9,9 +9,9 @@ import trio
 import trio.testing
 
 from coord import client
+from coord.base.wire.numbers import OpCode, WatcherType
 from coord.client import testing
 from coord.client._locks.queue.layouts import ELECTIONS
-from coord.wire.numbers import OpCode, WatcherType
 from tests.client.conftest import at_real_servers, layouts
 from tests.client.flavours.clients import in_asyncio
 from tests.client.support.waiting import contenders, says_nothing, until_quiet

@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 
 from coord import client
-from coord.wire.numbers import OpCode
+from coord.base.wire.numbers import OpCode
 from tests.client.locks.holds import zk
 
 __all__ = ["zk"]

@@ -6,9 +6,9 @@ import pytest
 import trio
 
 from coord import client
+from coord.base.wire.numbers import OpCode
 from coord.client._base.runtime.proofs import DRIFT, MARGIN
 from coord.client._locks.queue.kazoo_lease import SKEW_SECONDS
-from coord.wire.numbers import OpCode
 from tests.client.support import fault_injection
 from tests.client.support.waiting import is_taken, is_waited_for, leave
 

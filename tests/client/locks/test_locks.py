@@ -10,8 +10,8 @@ import pytest
 import trio
 
 from coord import client
+from coord.base.wire.numbers import OpCode
 from coord.client._locks.queue.layouts import LOCKS
-from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers, layouts
 from tests.client.support.waiting import contenders, is_taken, is_waited_for, leave, until_quiet
 

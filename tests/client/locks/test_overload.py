@@ -8,8 +8,8 @@ import pytest
 import trio
 
 from coord import client
-from coord.wire.errors import NoAuth
-from coord.wire.numbers import OpCode
+from coord.base.wire.errors import NoAuth
+from coord.base.wire.numbers import OpCode
 from tests.client.locks.crowds import Crowd, distant_clients
 from tests.client.support.waiting import enter, until_quiet
 

@@ -8,10 +8,10 @@ import pytest
 import trio
 
 from coord import client
+from coord.base.wire.numbers import OpCode
 from coord.cli.locks.hold import Holding
 from coord.client import testing
 from coord.client._flavours.bridge import HOME
-from coord.wire.numbers import OpCode
 from tests.client.flavours.trio_adapter import InterruptAt, TrioAdapter, interrupting, through, way
 from tests.client.support.acls import PRIVATE
 from tests.client.support.cancelling import cancelled_at

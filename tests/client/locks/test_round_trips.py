@@ -3,9 +3,9 @@
 import pytest
 import trio
 
+from coord.base.wire.numbers import OpCode
 from coord.client import testing
 from coord.client._locks.queue import order
-from coord.wire.numbers import OpCode
 from tests.client.support.slow_line import far_away
 from tests.client.support.waiting import until_quiet
 

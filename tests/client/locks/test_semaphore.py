@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.wire.numbers import OpCode
+from coord.base.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers, layouts
 from tests.client.locks.occupancy import Occupancy
 from tests.client.support.cancelling import ephemerals

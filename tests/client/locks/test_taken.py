@@ -14,12 +14,12 @@ import trio
 import trio.testing
 
 from coord import client
+from coord.base.wire.errors import ThrottledOp
+from coord.base.wire.numbers import OpCode
 from coord.client import testing
 from coord.client._locks.queue.inquiries import LOOKS_MAX
 from coord.client._locks.queue.layouts import LOCKS
 from coord.client._requests.waiting import SINGLE_TRY, TRY_SECONDS
-from coord.wire.errors import ThrottledOp
-from coord.wire.numbers import OpCode
 from tests.client.flavours.clients import in_asyncio
 from tests.client.support.slow_line import SlowLine, far_away
 from tests.client.support.waiting import enter, leave, until_quiet

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.wire.numbers import OpCode
+from coord.base.wire.numbers import OpCode
 
 
 async def test_a_kept_znode_stays_when_another_has_written_the_same_data(fake, zk):

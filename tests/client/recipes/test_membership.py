@@ -7,9 +7,9 @@ import trio
 import trio.testing
 
 from coord import client
+from coord.base.wire.numbers import OpCode
 from coord.client import testing
 from coord.client._recipes.membership import HealthCheck
-from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
 from tests.client.support import fault_injection
 from tests.client.support.cancelling import leaving_soon

@@ -11,8 +11,8 @@ import pytest
 import trio
 
 from coord import client
+from coord.base.wire.numbers import OpCode
 from coord.client import testing
-from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
 from tests.support.pages import page
 

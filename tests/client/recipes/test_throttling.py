@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.wire.numbers import OpCode
+from coord.base.wire.numbers import OpCode
 
 READS = (OpCode.EXISTS, OpCode.GET_DATA, OpCode.GET_CHILDREN, OpCode.GET_CHILDREN2, OpCode.SYNC)
 WRITES = (OpCode.CREATE2, OpCode.CREATE_TTL, OpCode.SET_DATA, OpCode.MULTI, OpCode.DELETE)

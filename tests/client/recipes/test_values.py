@@ -8,9 +8,9 @@ from functools import partial
 import pytest
 import trio
 
+from coord.base.wire.numbers import OpCode
 from coord.client import NoNode, testing
 from coord.client._znodes import exactly_once
-from coord.wire.numbers import OpCode
 from tests.client.support.round_trips import RoundTrips
 
 

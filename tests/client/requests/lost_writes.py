@@ -4,8 +4,8 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from coord import client
+from coord.base.wire.numbers import OpCode
 from coord.client import OPEN_ACL
-from coord.wire.numbers import OpCode
 
 UNKNOWN, EXISTS = client.OutcomeUnknown, client.NodeExists
 MARKED = {"sequence": True, "marked": True}

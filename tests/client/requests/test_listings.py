@@ -2,9 +2,9 @@
 
 import pytest
 
+from coord.base.wire.numbers import OpCode
 from coord.client import Acl, BadArguments, Id, NoAuth, NoNode, Permission
 from coord.client._requests.listings import LETTERS_MAX, PATHS_MAX, PATHS_MIN, Lister, portions
-from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
 
 FOLDERS = {f"/a/{number}": ["x"] for number in range(PATHS_MIN)}

@@ -10,9 +10,9 @@ import pytest
 import trio
 
 from coord import client
+from coord.base.wire.numbers import OpCode
 from coord.client import OPEN_ACL
-from coord.state.record import STAT_SIZE, VERSION
-from coord.wire.numbers import OpCode
+from coord.core.state.record import STAT_SIZE, VERSION
 from tests.client.requests.lost_writes import (
     CREATE,
     EXISTS,

@@ -3,7 +3,7 @@
 import pytest
 
 from coord import client
-from coord.wire.numbers import OpCode
+from coord.base.wire.numbers import OpCode
 from tests.client.support.fault_injection import interfere
 
 SET, CREATE, DELETE = OpCode.SET_DATA, OpCode.CREATE2, OpCode.DELETE

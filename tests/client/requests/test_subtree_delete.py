@@ -2,9 +2,9 @@
 
 import pytest
 
+from coord.base.wire.numbers import OpCode
 from coord.client import Acl, BadArguments, Id, LockLost, MarshallingError, NoAuth, Permission
 from coord.client._requests import subtree_delete
-from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
 
 FILES = {f"/a/{name}/{number}": b"1" for name in "bc" for number in range(5)}

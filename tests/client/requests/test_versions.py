@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.wire.numbers import OpCode
+from coord.base.wire.numbers import OpCode
 
 PRESENT = "^/a: expected version 7, but the present version is 2: read it again"
 

@@ -5,9 +5,9 @@ import trio
 import trio.testing
 
 from coord import client
+from coord.base.wire.numbers import WatcherType
 from coord.client._requests.watch_set import WatchSet
 from coord.client._session.watch_registry import WatchRegistry
-from coord.wire.numbers import WatcherType
 
 
 async def test_a_watch_set_drops_the_znodes_that_it_no_longer_reads(autojump_clock):

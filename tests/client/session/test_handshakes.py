@@ -11,10 +11,10 @@ import trio
 import trio.testing
 
 from coord import client
+from coord.base.wire.numbers import OpCode
 from coord.client import testing
 from coord.client._connection.distances import Distances
 from coord.client._connection.near_servers import NearServers
-from coord.wire.numbers import OpCode
 from tests.client.support.fake import Fake, fake_ensemble
 
 PATIENCE = 1.0

@@ -9,8 +9,8 @@ import socket
 import pytest
 import trio
 
-from coord.admin_requests import whereabouts
-from coord.wire.numbers import OpCode
+from coord.base.wire.numbers import OpCode
+from coord.programs.admin_requests import whereabouts
 from tests.client.conftest import at_real_servers
 from tests.client.support.waiting import until_quiet
 from tests.support.servers import ZooKeeperEnsemble

@@ -5,10 +5,10 @@ import trio
 import trio.testing
 
 from coord import client
+from coord.base.wire.connection import Reply
+from coord.base.wire.numbers import OpCode, WatcherType
 from coord.client._session.listeners import EventQueue
 from coord.client._session.watch_registry import WatchRegistry
-from coord.wire.connection import Reply
-from coord.wire.numbers import OpCode, WatcherType
 from tests.client.support.waiting import says_nothing, until_quiet
 
 

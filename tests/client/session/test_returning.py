@@ -7,14 +7,14 @@ import pytest
 import trio
 
 from coord import client
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.requests import GetDataRequest
 from coord.client import State, testing
 from coord.client._connection.distances import Distances, Route
 from coord.client._connection.near_servers import NearServers
 from coord.client._session import returning, setbacks
-from coord.gateway.client_internals import events_with_gaps
-from coord.state.sessions import LOCAL_IDS
-from coord.wire.numbers import OpCode
-from coord.wire.requests import GetDataRequest
+from coord.core.state.sessions import LOCAL_IDS
+from coord.programs.gateway.client_internals import events_with_gaps
 from tests.client.support.waiting import States
 
 FAR = ("replica", 1)

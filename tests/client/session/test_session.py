@@ -11,10 +11,10 @@ import trio
 import trio.testing
 
 from coord import client
+from coord.base.host import clock
+from coord.base.wire.numbers import OpCode
 from coord.client._base.runtime.proofs import DRIFT, MARGIN, Proofs
 from coord.client._base.session import Session, Watchdog, boottime
-from coord.host import clock
-from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
 from tests.client.support.stub_hold import StubHold
 from tests.client.support.waiting import leave

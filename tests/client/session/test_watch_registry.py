@@ -4,14 +4,15 @@ import pytest
 import trio
 import trio.testing
 
-from coord import client, jute
+from coord import client
+from coord.base import jute
+from coord.base.wire.connection import ClientConnection, Notification
+from coord.base.wire.frames import encode_frame, encode_notification
+from coord.base.wire.numbers import EventType, OpCode, WatcherType
+from coord.base.wire.records import ConnectRequest, ConnectResponse, WatcherEvent
 from coord.client._session.listeners import EventQueue
 from coord.client._session.watch_registry import WatchRegistry
 from coord.client._watches.watches import Iteration
-from coord.wire.connection import ClientConnection, Notification
-from coord.wire.frames import encode_frame, encode_notification
-from coord.wire.numbers import EventType, OpCode, WatcherType
-from coord.wire.records import ConnectRequest, ConnectResponse, WatcherEvent
 from tests.client.support.fake_znodes import grow
 from tests.client.support.waiting import says_nothing
 

@@ -9,8 +9,8 @@ import pytest
 import trio
 
 from coord import client
+from coord.base.wire.numbers import OpCode
 from coord.client._settings.config_watch import START_SECONDS
-from coord.wire.numbers import OpCode
 from tests.client.support.acls import ANN, MINE
 from tests.client.support.sample_settings import Limits
 from tests.client.support.waiting import cut_off, leave, says_nothing, until_quiet

@@ -15,10 +15,10 @@ import pytest
 import trio
 
 from coord import client
+from coord.base.wire.numbers import OpCode
 from coord.client import testing
 from coord.client._settings.readers import read_reports
 from coord.client._watches.mirror import FEW_FOLDERS
-from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
 from tests.client.support.acls import ANN, MINE
 from tests.client.support.sample_settings import Limits, state_of

@@ -7,9 +7,9 @@ import pytest
 import trio
 
 from coord import client
+from coord.base.wire.numbers import OpCode
 from coord.client._settings.readers import ReaderReport, read_reports, reporting, watch_reports
 from coord.client._settings.releases import Release, release_of
-from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
 from tests.client.support.acls import ANN, MINE
 from tests.client.support.sample_settings import state_of

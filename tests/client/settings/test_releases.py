@@ -3,11 +3,11 @@
 import pytest
 import trio
 
+from coord.base.wire.numbers import OpCode
 from coord.client import OPEN_ACL, testing
 from coord.client._base.znodes import new_marker
 from coord.client._settings.readers import reporting
 from coord.client._settings.releases import files_of, release_of, watch_releases
-from coord.wire.numbers import OpCode
 from tests.client.support.acls import ANN, MINE
 from tests.client.support.sample_settings import state_of
 from tests.client.support.waiting import says_nothing

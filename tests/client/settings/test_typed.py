@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.wire.numbers import OpCode
+from coord.base.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
 from tests.client.support.sample_service import Service, more
 

@@ -11,7 +11,7 @@ from typing import Any
 import trio
 
 from coord import client
-from coord.wire.numbers import OpCode
+from coord.base.wire.numbers import OpCode
 from tests.client.support.fake import Fake
 from tests.client.support.waiting import Hold, leave, until_quiet
 

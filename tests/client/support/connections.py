@@ -5,14 +5,14 @@ import trio
 import trio.testing
 from trio.testing import memory_stream_pair
 
-from coord import jute
+from coord.base import jute
+from coord.base.wire.connection import ServerConnection
+from coord.base.wire.frames import encode_frame
+from coord.base.wire.records import ConnectRequest, ConnectResponse
 from coord.client._base.client_config import ClientConfig
 from coord.client._base.runtime.proofs import Proofs
 from coord.client._base.session import Session
 from coord.client._connection.connection import SessionConnection
-from coord.wire.connection import ServerConnection
-from coord.wire.frames import encode_frame
-from coord.wire.records import ConnectRequest, ConnectResponse
 
 HELLO = ConnectRequest(0, 3, 10_000, 0, bytes(16), read_only=False)
 

@@ -22,9 +22,9 @@ import trio
 from documentation import compiled
 
 from coord import client
+from coord.base.wire.numbers import OpCode
 from coord.client import blocking, testing
 from coord.client._flavours.threads import THREADS
-from coord.wire.numbers import OpCode
 from tests.client.support.sample_service import Service
 from tests.support.processes import PATIENCE_S
 

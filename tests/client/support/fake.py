@@ -15,13 +15,13 @@ import attrs
 import trio.testing
 
 from coord import client
+from coord.base.wire.connection import ServerConnection
+from coord.base.wire.errors import AuthFailed, NotReadOnly, SessionExpired, Unimplemented
+from coord.base.wire.frames import FrameError, encode_notification, encode_reply
+from coord.base.wire.numbers import OpCode, WatcherType, Xid
+from coord.base.wire.records import ConnectRequest, ConnectResponse
 from coord.client._connection.pipeline import ORDERED
-from coord.operations.sessions import Attached, AttachRequest
-from coord.wire.connection import ServerConnection
-from coord.wire.errors import AuthFailed, NotReadOnly, SessionExpired, Unimplemented
-from coord.wire.frames import FrameError, encode_notification, encode_reply
-from coord.wire.numbers import OpCode, WatcherType, Xid
-from coord.wire.records import ConnectRequest, ConnectResponse
+from coord.core.operations.sessions import Attached, AttachRequest
 from tests.client.support.fake_znodes import FakeZnodes, answered
 from tests.operations.server import MachineClient
 

@@ -10,8 +10,8 @@ from typing import Any
 
 import attrs
 
-from coord.wire.errors import ZooKeeperError
-from coord.wire.records import StatRecord
+from coord.base.wire.errors import ZooKeeperError
+from coord.base.wire.records import StatRecord
 from tests.operations.server import TIME_MS, LoneReplica, MachineClient
 from tests.support import frames
 from tests.support.probe import Probe, RawReply, ResumableSession

@@ -11,7 +11,7 @@ import attrs
 import trio
 from trio._core import _run
 
-from coord.wire.numbers import OpCode
+from coord.base.wire.numbers import OpCode
 from tests.client.support.fake import Fake
 
 REQUESTS = (

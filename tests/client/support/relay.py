@@ -23,12 +23,18 @@ from typing import Any, NoReturn
 import attrs
 import trio.testing
 
-from coord import jute
+from coord.base import jute
+from coord.base.wire.errors import Unimplemented
+from coord.base.wire.frames import (
+    FRAME_BYTES_MAX,
+    FrameBuffer,
+    FrameError,
+    encode_frame,
+    encode_reply,
+)
+from coord.base.wire.numbers import OpCode, Xid
+from coord.base.wire.records import ConnectRequest, ConnectResponse
 from coord.client._connection.pipeline import ORDERED
-from coord.wire.errors import Unimplemented
-from coord.wire.frames import FRAME_BYTES_MAX, FrameBuffer, FrameError, encode_frame, encode_reply
-from coord.wire.numbers import OpCode, Xid
-from coord.wire.records import ConnectRequest, ConnectResponse
 from tests.client.support.fake import StagedEnsemble, StagedMishap, StagedSession
 from tests.client.support.fake_znodes import TIMEOUT_MS
 from tests.client.support.real_znodes import SPUR_SECONDS, SPURS, RealZnodes, only_the_fake

@@ -15,11 +15,11 @@ import attrs
 import trio
 
 from coord import client
+from coord.base.wire.numbers import AddWatchMode, EventType, OpCode
+from coord.base.wire.requests import AddWatchRequest
 from coord.client._session.listeners import EVENTS_MAX
 from coord.client._watches.watches import Iteration
-from coord.operations.sessions import AttachRequest
-from coord.wire.numbers import AddWatchMode, EventType, OpCode
-from coord.wire.requests import AddWatchRequest
+from coord.core.operations.sessions import AttachRequest
 from tests.client.support.fake_znodes import TIMEOUT_MS, FakeZnodes
 from tests.client.support.fault_injection import FaultRun
 from tests.operations.server import MachineClient

@@ -8,9 +8,9 @@ import trio
 import trio.testing
 
 from coord import client
+from coord.base.wire.frames import encode_frame
+from coord.base.wire.numbers import OpCode
 from coord.client.testing.connections import ClientStream, Mishap
-from coord.wire.frames import encode_frame
-from coord.wire.numbers import OpCode
 
 pytestmark = pytest.mark.short
 

@@ -9,10 +9,10 @@ import pytest
 
 from coord import client
 from coord.client.testing import load_config
-from coord.publishing.folder import read_layers
-from coord.publishing.publication import Publication
-from coord.publishing.subtree import SubtreeCache
-from coord.publishing.transactions import Headway
+from coord.programs.publishing.folder import read_layers
+from coord.programs.publishing.publication import Publication
+from coord.programs.publishing.subtree import SubtreeCache
+from coord.programs.publishing.transactions import Headway
 
 
 @dataclass

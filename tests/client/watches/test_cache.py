@@ -7,8 +7,8 @@ import pytest
 import trio
 
 from coord import client
+from coord.base.wire.numbers import OpCode
 from coord.client._base.znodes import stat_of
-from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
 from tests.client.support.fake_znodes import grow
 from tests.client.support.waiting import cut_off, until_quiet

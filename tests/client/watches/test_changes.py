@@ -7,11 +7,11 @@ import pytest
 import trio
 
 from coord import client
-from coord.admin_requests import set_forget_mark
+from coord.base.wire.numbers import OpCode
 from coord.client import Acl, EventType, Id, Permission, testing
-from coord.operations import queries
-from coord.state.permissions import digest_id
-from coord.wire.numbers import OpCode
+from coord.core.operations import queries
+from coord.core.state.permissions import digest_id
+from coord.programs.admin_requests import set_forget_mark
 from tests.client.conftest import SESSION_SECONDS
 
 CREATED = EventType.NODE_CREATED

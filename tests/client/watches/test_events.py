@@ -5,8 +5,8 @@ import trio
 import trio.testing
 
 from coord import client
+from coord.base.wire.numbers import EventType, OpCode
 from coord.client._session.listeners import EVENTS_MAX, Change
-from coord.wire.numbers import EventType, OpCode
 from tests.client.conftest import at_real_servers
 from tests.client.support.fake import FakeConnection
 from tests.client.support.fake_znodes import grow

@@ -5,10 +5,10 @@ from functools import partial
 import trio
 
 from coord import client
+from coord.base.wire.numbers import EventType, OpCode
 from coord.client._session.listeners import Change
 from coord.client._watches import mirror
 from coord.client._watches.feed import READS_MIN
-from coord.wire.numbers import EventType, OpCode
 from tests.client.support.waiting import leave, until_quiet
 
 

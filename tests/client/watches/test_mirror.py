@@ -15,11 +15,11 @@ from itertools import count
 import pytest
 
 from coord import client
+from coord.base.wire.numbers import EventType
 from coord.client._base.znodes import Tree, Znode, stat_of
 from coord.client._watches.mirror import PATIENCE, Mirror, Need, Sight, ZnodeRead, is_sequential
-from coord.operations.sessions import AttachRequest
-from coord.state.watches import WatchKind
-from coord.wire.numbers import EventType
+from coord.core.operations.sessions import AttachRequest
+from coord.core.state.watches import WatchKind
 from tests.client.support.fake_znodes import TIMEOUT_MS, FakeZnodes
 from tests.operations.server import MachineClient
 from tests.simulation.model import parent_of

@@ -4,8 +4,8 @@ import trio
 import trio.testing
 
 from coord import client
-from coord.wire.address import members
-from coord.wire.numbers import OpCode
+from coord.base.wire.address import members
+from coord.base.wire.numbers import OpCode
 from tests.client.support.waiting import leave, until_quiet
 from tests.operations.server import TIME_MS, Fan, configuration
 

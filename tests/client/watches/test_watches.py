@@ -14,7 +14,7 @@ import trio
 import trio.testing
 
 from coord import client
-from coord.wire.numbers import OpCode
+from coord.base.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
 from tests.client.support.fake_znodes import grow
 from tests.client.support.slow_line import SlowLine

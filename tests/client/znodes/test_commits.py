@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.wire.numbers import OpCode
+from coord.base.wire.numbers import OpCode
 
 
 async def version(zk):

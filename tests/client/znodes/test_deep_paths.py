@@ -6,10 +6,10 @@ from contextlib import suppress
 import pytest
 import trio
 
+from coord.base.wire.numbers import OpCode
 from coord.client import Acl, Id, LockLost, NoChildrenForEphemerals, Permission
 from coord.client._connection.pipeline import Pending
 from coord.client._requests.calls import MANY_LEVELS
-from coord.wire.numbers import OpCode
 from tests.client.flavours.trio_adapter import through, way
 from tests.client.support.slow_line import SlowLine
 

@@ -10,9 +10,9 @@ import pytest
 import trio
 
 from coord import client
+from coord.base.wire.numbers import OpCode
 from coord.client._base.znodes import new_marker
 from coord.client._znodes import exactly_once
-from coord.wire.numbers import OpCode
 from tests.client.support import fault_injection
 from tests.client.support.waiting import until_quiet
 

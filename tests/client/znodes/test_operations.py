@@ -8,8 +8,8 @@ import trio
 import trio.testing
 
 from coord import client
-from coord.parallel import for_each
-from coord.wire.numbers import OpCode, WatcherType
+from coord.base.parallel import for_each
+from coord.base.wire.numbers import OpCode, WatcherType
 from tests.client.conftest import at_real_servers
 
 ACL = [client.Acl(client.Permission.READ | client.Permission.CREATE, client.OPEN_ACL[0].id)]

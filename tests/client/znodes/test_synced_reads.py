@@ -4,8 +4,8 @@ import pytest
 import trio
 
 from coord import client
+from coord.base.wire.numbers import OpCode
 from coord.client import testing
-from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
 from tests.client.support.waiting import until_quiet
 

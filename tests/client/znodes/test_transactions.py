@@ -5,7 +5,7 @@ import trio
 import trio.testing
 
 from coord import client
-from coord.wire.numbers import OpCode
+from coord.base.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
 from tests.client.support.waiting import until_quiet
 

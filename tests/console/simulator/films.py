@@ -3,7 +3,7 @@
 import random
 from functools import cache
 
-from coord.console.simulator.runs import Simulator
+from coord.core.console.simulator.runs import Simulator
 from tests.console.steps import ended
 
 

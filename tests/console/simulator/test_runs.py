@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from coord.console.answers import NotShownError
-from coord.console.simulator.runs import ACTS_MAX, RUN_MS_MAX, Simulator
+from coord.core.console.answers import NotShownError
+from coord.core.console.simulator.runs import ACTS_MAX, RUN_MS_MAX, Simulator
 from tests.console.simulator.films import film_of, simulator
 
 

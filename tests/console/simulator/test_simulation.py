@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from coord.console.simulator.simulation import VERBS, SimulatedVoters
+from coord.core.console.simulator.simulation import VERBS, SimulatedVoters
 from tests.console.simulator.films import film_of, having, names, roles, screen
 
 pytestmark = pytest.mark.short

@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.console.answers import NotShownError
-from coord.console.simulator.simulation import READMIT_MS
-from coord.console.simulator.stories import STORIES
+from coord.core.console.answers import NotShownError
+from coord.core.console.simulator.simulation import READMIT_MS
+from coord.core.console.simulator.stories import STORIES
 from tests.console.simulator.films import film_of, having, names, roles, screen, simulator
 from tests.console.steps import ended
 
@@ -80,7 +80,7 @@ def test_the_acts_of_a_story_give_the_same_run_without_the_story(story):
 
 
 def test_a_story_that_never_ends_is_an_error_of_the_request_alone(monkeypatch):
-    monkeypatch.setattr("coord.console.simulator.runs.RUN_MS_MAX", 10)
+    monkeypatch.setattr("coord.core.console.simulator.runs.RUN_MS_MAX", 10)
     with pytest.raises(NotShownError, match="has not ended within") as raised:
         ended(simulator().answer({"story": "lost-leader"}))
     assert raised.value.status == 500

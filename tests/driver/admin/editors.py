@@ -8,15 +8,15 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from coord.console.editing import EditingRules
-from coord.console.tree import revision_of
-from coord.driver.admin import console_edits
-from coord.driver.admin.console_edits import ConsoleEdits
-from coord.driver.net.client_connections import ClientSocket
-from coord.driver.net.poller import Poller
-from coord.status.admin_pages import JSON, AdminRequest
-from coord.wire.numbers import OpCode
-from coord.wire.requests import CreateRequest
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.requests import CreateRequest
+from coord.core.console.editing import EditingRules
+from coord.core.console.tree import revision_of
+from coord.core.status.admin_pages import JSON, AdminRequest
+from coord.server.driver.admin import console_edits
+from coord.server.driver.admin.console_edits import ConsoleEdits
+from coord.server.driver.net.client_connections import ClientSocket
+from coord.server.driver.net.poller import Poller
 from tests.console.visitors import console
 from tests.replica.ensemble import ServedEnsemble
 

@@ -11,19 +11,19 @@ from functools import partial
 import pytest
 import trio
 
-from coord import jute
-from coord.console.answers import NotShownError
-from coord.console.tree import revision_of
-from coord.driver.admin import console_edits
-from coord.driver.admin.console_edits import ConsoleEdits, PostedEdit
-from coord.driver.admin.console_job import history
-from coord.driver.admin.console_session import ConsoleSession
-from coord.driver.admin.console_site import editing_rules
-from coord.state import record as znode
-from coord.state.permissions import AclList, digest_id, masked_acl
-from coord.wire.numbers import OpCode
-from coord.wire.records import Acl, Id
-from coord.wire.requests import DeleteRequest
+from coord.base import jute
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.records import Acl, Id
+from coord.base.wire.requests import DeleteRequest
+from coord.core.console.answers import NotShownError
+from coord.core.console.tree import revision_of
+from coord.core.state import record as znode
+from coord.core.state.permissions import AclList, digest_id, masked_acl
+from coord.server.driver.admin import console_edits
+from coord.server.driver.admin.console_edits import ConsoleEdits, PostedEdit
+from coord.server.driver.admin.console_job import history
+from coord.server.driver.admin.console_session import ConsoleSession
+from coord.server.driver.admin.console_site import editing_rules
 from tests.backups.restores import config
 from tests.driver.admin.editors import PostingEditor, jobs
 from tests.history.folders import FollowedNight

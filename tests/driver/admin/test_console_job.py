@@ -6,9 +6,9 @@ from contextlib import closing
 
 import pytest
 
-from coord.driver.admin import console_job
-from coord.driver.admin.console_job import history
-from coord.state import record as znode
+from coord.core.state import record as znode
+from coord.server.driver.admin import console_job
+from coord.server.driver.admin.console_job import history
 from tests.driver.admin.editors import PostingEditor, jobs
 from tests.history.folders import FollowedNight
 

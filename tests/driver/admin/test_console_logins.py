@@ -4,9 +4,9 @@ import pytest
 import trio
 import trio.testing
 
-from coord.console.answers import NotShownError
-from coord.driver.admin.console_logins import ConsoleLogins
-from coord.status.admin_pages import AdminRequest
+from coord.core.console.answers import NotShownError
+from coord.core.status.admin_pages import AdminRequest
+from coord.server.driver.admin.console_logins import ConsoleLogins
 from tests.console.teams import TwoTeams
 
 pytestmark = pytest.mark.short

@@ -13,7 +13,8 @@ import pytest
 import trio
 from trio.testing import assert_checkpoints, memory_stream_pair, wait_all_tasks_blocked
 
-from coord.driver.admin.http_server import (
+from coord.core.status.admin_pages import AdminRequest, Page
+from coord.server.driver.admin.http_server import (
     BODY_BYTES_MAX,
     CONNECTIONS_MAX,
     DISCARDED_BYTES_MAX,
@@ -23,7 +24,6 @@ from coord.driver.admin.http_server import (
     Admin,
     in_turns,
 )
-from coord.status.admin_pages import AdminRequest, Page
 
 GET = b"GET /x?y=1 HTTP/1.1\r\nHost: a\r\n\r\n"
 LAST = GET.replace(b"\r\n\r\n", b"\r\nConnection: close\r\n\r\n")

@@ -4,12 +4,12 @@ from contextlib import closing, contextmanager
 
 import pytest
 
-from coord.consensus.log import LogPosition
-from coord.driver.disk.checkpointer import Checkpointer
-from coord.driver.disk.writer import Writer
-from coord.driver.net.poller import Poller
-from coord.storage.storage import Storage
-from coord.storage.tree_file import Checkpoint
+from coord.core.consensus.log import LogPosition
+from coord.server.driver.disk.checkpointer import Checkpointer
+from coord.server.driver.disk.writer import Writer
+from coord.server.driver.net.poller import Poller
+from coord.server.storage.storage import Storage
+from coord.server.storage.tree_file import Checkpoint
 from tests.storage.samples import persist, snapshot_named
 
 

@@ -5,12 +5,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.backups.backup_file import Backup
-from coord.backups.followed_backup import FollowedWriter
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.requests import EntriesRequest
 from coord.client._connection.server_choice import ServerList
-from coord.driver.disk.live_backups import LiveBackups
-from coord.wire.numbers import OpCode
-from coord.wire.requests import EntriesRequest
+from coord.server.backups.backup_file import Backup
+from coord.server.backups.followed_backup import FollowedWriter
+from coord.server.driver.disk.live_backups import LiveBackups
 from tests.operations.server import SETTINGS, grant
 from tests.storage.survivors import StoredReplica
 

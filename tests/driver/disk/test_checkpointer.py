@@ -4,19 +4,19 @@ from contextlib import closing
 
 import pytest
 
-from coord.backups.catch_up import write_checkpoint
-from coord.consensus.log import HardState, VoteState, position_after
-from coord.driver.disk import log_retention as module
-from coord.driver.disk.checkpointer import (
+from coord.core.consensus.log import HardState, VoteState, position_after
+from coord.core.replica.disk_reserve import MIB, Space
+from coord.core.replica.peers.snapshot_transfers import TransferBrokenError
+from coord.server.backups.catch_up import write_checkpoint
+from coord.server.driver.disk import log_retention as module
+from coord.server.driver.disk.checkpointer import (
     CHECKPOINT_AFTER_MS,
     CHECKPOINT_BYTES,
     HISTORY_WAIT_MS,
     Checkpointer,
 )
-from coord.replica.disk_reserve import MIB, Space
-from coord.replica.peers.snapshot_transfers import TransferBrokenError
-from coord.storage.errors import TransferExpired
-from coord.storage.storage import Storage
+from coord.server.storage.errors import TransferExpired
+from coord.server.storage.storage import Storage
 from tests.driver.disk.checkpoints import advance, apply, checkpointing, finish, held, install_tree
 from tests.storage.samples import fill, history, persist
 from tests.support.episodes import twice

@@ -5,10 +5,10 @@ from contextlib import closing
 
 import pytest
 
-from coord.driver.disk.folder_chores import OpenFiles
-from coord.status.event_log import Level
-from coord.storage.errors import StorageFailed
-from coord.storage.storage import Storage
+from coord.core.status.event_log import Level
+from coord.server.driver.disk.folder_chores import OpenFiles
+from coord.server.storage.errors import StorageFailed
+from coord.server.storage.storage import Storage
 from tests.driver.disk.checkpoints import HeldJobs
 
 LOST, ANEW = "first take a backup", "restart this replica, and it creates the files again"

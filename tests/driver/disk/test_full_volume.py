@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from coord.driver.disk.full_volume import await_room
-from coord.replica.disk_reserve import MIB
-from coord.storage import lmdb_environment
+from coord.core.replica.disk_reserve import MIB
+from coord.server.driver.disk.full_volume import await_room
+from coord.server.storage import lmdb_environment
 
 
 @pytest.mark.parametrize(("freed_s", "waited_s"), [(0, 0), (7, 7), (inf, 30)])

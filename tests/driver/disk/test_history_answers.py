@@ -5,8 +5,8 @@ from random import Random
 import pytest
 import trio
 
-from coord.driver.disk.history_answers import BUFFER_BYTES, PIECE_BYTES, HistoryAnswer
-from coord.replica.disk_reserve import MIB, DiskReserve, Space
+from coord.core.replica.disk_reserve import MIB, DiskReserve, Space
+from coord.server.driver.disk.history_answers import BUFFER_BYTES, PIECE_BYTES, HistoryAnswer
 
 
 async def piece_at(answer, offset):

@@ -2,10 +2,10 @@
 
 import pytest
 
-from coord.backups.catch_up import write_checkpoint
-from coord.consensus.log import LogPosition
-from coord.driver.disk import log_retention as module
-from coord.replica.disk_reserve import MIB
+from coord.core.consensus.log import LogPosition
+from coord.core.replica.disk_reserve import MIB
+from coord.server.backups.catch_up import write_checkpoint
+from coord.server.driver.disk import log_retention as module
 from tests.driver.disk.checkpoints import apply, checkpointing, finish, held
 
 __all__ = ["held"]

@@ -12,16 +12,16 @@ import attrs
 import pytest
 import trio
 
-from coord.driver.disk import history_answers, own_history
-from coord.driver.disk.own_history import HistoryKeeper, HistoryQueries
-from coord.history.queries import request_for
-from coord.history.segments import LASTING, Removed, batches_in, segments_in, size_of
-from coord.host import unix
-from coord.replica.disk_reserve import MIB, DiskReserve, Space
-from coord.state import unwritten_changes
-from coord.state.permissions import SUPER
-from coord.wire.numbers import OpCode
-from coord.wire.requests import ForgetRequest
+from coord.base.host import unix
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.requests import ForgetRequest
+from coord.core.replica.disk_reserve import MIB, DiskReserve, Space
+from coord.core.state import unwritten_changes
+from coord.core.state.permissions import SUPER
+from coord.server.driver.disk import history_answers, own_history
+from coord.server.driver.disk.own_history import HistoryKeeper, HistoryQueries
+from coord.server.history.queries import request_for
+from coord.server.history.segments import LASTING, Removed, batches_in, segments_in, size_of
 from tests.driver.disk.checkpoints import apply, held
 from tests.history.own_folders import ANY_TIME, own
 from tests.replica.disk_space import ROOMY
@@ -134,7 +134,7 @@ async def test_a_write_that_hangs_leaves_a_bounded_backlog_and_recording_resumes
         frozen.set()
         thawed.wait(50)
 
-    monkeypatch.setattr("coord.history.segments.flush_data", hang)
+    monkeypatch.setattr("coord.server.history.segments.flush_data", hang)
     monkeypatch.setattr(unwritten_changes, "BYTES_MAX", 10_000)
     own.shell.run("create /a")
     async with running(keeper):

@@ -12,14 +12,20 @@ from functools import partial
 
 import pytest
 
-from coord.backups.catch_up import write_checkpoint
-from coord.consensus.log import LogPosition
-from coord.driver.disk import resident_tree
-from coord.driver.disk.checkpointer import Checkpointer
-from coord.driver.disk.resident_tree import MIB, STEP_BYTES, ReadBack, ResidentTree, read_step
-from coord.host.memory import Memory
-from coord.status.event_log import Level
-from coord.storage.storage import Storage
+from coord.base.host.memory import Memory
+from coord.core.consensus.log import LogPosition
+from coord.core.status.event_log import Level
+from coord.server.backups.catch_up import write_checkpoint
+from coord.server.driver.disk import resident_tree
+from coord.server.driver.disk.checkpointer import Checkpointer
+from coord.server.driver.disk.resident_tree import (
+    MIB,
+    STEP_BYTES,
+    ReadBack,
+    ResidentTree,
+    read_step,
+)
+from coord.server.storage.storage import Storage
 from tests.driver.disk.checkpoints import HeldJobs, install_tree
 from tests.storage.samples import plant
 from tests.support.processes import wait_for

@@ -5,11 +5,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.consensus.log import LogPosition
-from coord.driver.disk import log_retention as module
-from coord.driver.disk.tree_transfers import TreeImport
-from coord.storage.errors import DiskFull
-from coord.storage.tree_file import Checkpoint
+from coord.core.consensus.log import LogPosition
+from coord.server.driver.disk import log_retention as module
+from coord.server.driver.disk.tree_transfers import TreeImport
+from coord.server.storage.errors import DiskFull
+from coord.server.storage.tree_file import Checkpoint
 from tests.driver.disk.checkpoints import HeldJobs, checkpointing, held, install_tree
 
 __all__ = ["held"]

@@ -9,8 +9,8 @@ from threading import Event
 
 import pytest
 
-from coord.driver.disk.writer import Writer
-from coord.driver.net.poller import Poller
+from coord.server.driver.disk.writer import Writer
+from coord.server.driver.net.poller import Poller
 from tests.support.descriptors import readable
 
 

@@ -5,9 +5,9 @@ from contextlib import closing, suppress
 
 import pytest
 
-from coord.driver.net.peer_links import PeerSocket
-from coord.driver.net.poller import Poller
-from coord.replica.peers.links import Link
+from coord.core.replica.peers.links import Link
+from coord.server.driver.net.peer_links import PeerSocket
+from coord.server.driver.net.poller import Poller
 
 
 @pytest.fixture

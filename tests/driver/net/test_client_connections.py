@@ -11,19 +11,19 @@ import sys
 
 import pytest
 
-from coord import jute
-from coord.config.credentials import contexts
-from coord.driver.net.buffers import receive, send_buffer_of
-from coord.driver.net.client_connections import ClientSocket
-from coord.driver.net.poller import Poller
-from coord.driver.net.readiness import READ
-from coord.driver.net.tls_socket import TlsSocket
-from coord.host.tcp import ends_of
-from coord.wire.connection import SHARED_RECORDS
-from coord.wire.crash import OFFER
-from coord.wire.frames import FrameBuffer, encode_frame
-from coord.wire.numbers import OpCode
-from coord.wire.records import ConnectRequest
+from coord.base import jute
+from coord.base.host.tcp import ends_of
+from coord.base.wire.connection import SHARED_RECORDS
+from coord.base.wire.crash import OFFER
+from coord.base.wire.frames import FrameBuffer, encode_frame
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.records import ConnectRequest
+from coord.server.config.credentials import contexts
+from coord.server.driver.net.buffers import receive, send_buffer_of
+from coord.server.driver.net.client_connections import ClientSocket
+from coord.server.driver.net.poller import Poller
+from coord.server.driver.net.readiness import READ
+from coord.server.driver.net.tls_socket import TlsSocket
 from tests.driver.net.socket_pairs import ends, record_count
 from tests.replica.served import Served
 from tests.support.certificates import Authority

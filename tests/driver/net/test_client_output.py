@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.driver.net.client_connections import ClientSocket
-from coord.driver.net.readiness import BROKEN, READ
-from coord.replica.clients.outbox import SlicedReply
+from coord.core.replica.clients.outbox import SlicedReply
+from coord.server.driver.net.client_connections import ClientSocket
+from coord.server.driver.net.readiness import BROKEN, READ
 from tests.driver.net.socket_pairs import ends, read_all
 from tests.replica.served import Served
 from tests.support.episodes import twice

@@ -1,7 +1,7 @@
 """Many failed TLS handshakes produce only a few log lines."""
 
-from coord.driver.bug_containment import SAID_AGAIN_S
-from coord.driver.net.handshake_log import FIRST_SUMMARY_S, HOSTS_NAMED, HandshakeLog
+from coord.server.driver.bug_containment import SAID_AGAIN_S
+from coord.server.driver.net.handshake_log import FIRST_SUMMARY_S, HOSTS_NAMED, HandshakeLog
 
 
 def test_failures_from_many_hosts_are_summarised_and_a_different_reason_is_still_logged(mock_clock):

@@ -7,9 +7,10 @@ from contextlib import ExitStack, asynccontextmanager, suppress
 import pytest
 import trio
 
-from coord.config.credentials import contexts
-from coord.driver.net.buffers import receive, send_buffer_of
-from coord.driver.net.handshakes import (
+from coord.base.host import tcp
+from coord.server.config.credentials import contexts
+from coord.server.driver.net.buffers import receive, send_buffer_of
+from coord.server.driver.net.handshakes import (
     EVICT_EVERY_S,
     EVICTED,
     LEFT,
@@ -22,10 +23,9 @@ from coord.driver.net.handshakes import (
     Handshakes,
     TlsPort,
 )
-from coord.driver.net.poller import Poller
-from coord.driver.net.tls import HANDSHAKE_S, timeout_text
-from coord.driver.net.tls_socket import TlsSocket
-from coord.host import tcp
+from coord.server.driver.net.poller import Poller
+from coord.server.driver.net.tls import HANDSHAKE_S, timeout_text
+from coord.server.driver.net.tls_socket import TlsSocket
 from tests.support.certificates import Authority
 from tests.support.descriptors import readable
 

@@ -9,14 +9,14 @@ import attrs
 import pytest
 import trio.testing
 
-from coord.config.credentials import contexts
-from coord.driver.net.client_connections import ClientSocket
-from coord.driver.net.listeners import SUBJECT_LENGTH_MAX, Listener
-from coord.driver.net.poller import Poller
-from coord.replica.clients.connections import Connection
-from coord.replica.clients.memory_budget import LongRequests
-from coord.storage.errors import DamagedTree
-from coord.wire.records import Id
+from coord.base.wire.records import Id
+from coord.core.replica.clients.connections import Connection
+from coord.core.replica.clients.memory_budget import LongRequests
+from coord.server.config.credentials import contexts
+from coord.server.driver.net.client_connections import ClientSocket
+from coord.server.driver.net.listeners import SUBJECT_LENGTH_MAX, Listener
+from coord.server.driver.net.poller import Poller
+from coord.server.storage.errors import DamagedTree
 from tests.driver.net.listening import (
     dial,
     keys_of,
@@ -30,7 +30,7 @@ from tests.support.processes import reserve_ports
 
 
 async def test_stalled_client_handshakes_do_not_block_connections_from_peers(tmp_path, monkeypatch):
-    monkeypatch.setattr("coord.driver.net.listeners.CLIENT_HANDSHAKES_MAX", 1)
+    monkeypatch.setattr("coord.server.driver.net.listeners.CLIENT_HANDSHAKES_MAX", 1)
     files = Authority(tmp_path).files("replica")
     tls = keys_of(files) | {"tls_client_address": f"127.0.0.1:{reserve_ports(1)[0]}"}
     async with opened(1, tmp_path, **tls) as listeners:
@@ -120,7 +120,7 @@ async def test_an_error_at_the_peer_port_closes_only_its_connection(tmp_path, mo
     async def speaks_tls(_sock):
         raise error
 
-    monkeypatch.setattr("coord.driver.net.listeners.speaks_tls", speaks_tls)
+    monkeypatch.setattr("coord.server.driver.net.listeners.speaks_tls", speaks_tls)
     async with opened(1, tmp_path) as served:
         with socket.socket() as sock:
             await served.listeners._accept_plain_or_tls_peer(sock, "10.0.0.1:999")
@@ -146,7 +146,7 @@ async def test_a_name_that_means_loopback_only_here_is_warned_of(
     async def is_hidden(_name, others):
         return others == [served.config.replicas[1].peer]
 
-    monkeypatch.setattr("coord.driver.net.listeners.is_hidden", is_hidden)
+    monkeypatch.setattr("coord.server.driver.net.listeners.is_hidden", is_hidden)
     async with opened(1, tmp_path) as served:
         own, other = served.config.replicas
         own = attrs.evolve(own, peer=attrs.evolve(own.peer, host=host))
@@ -167,7 +167,7 @@ async def test_an_overlong_certificate_subject_becomes_no_identity(tmp_path):
 
 
 async def test_a_peer_gets_in_when_clients_have_used_up_their_descriptors(tmp_path, monkeypatch):
-    monkeypatch.setattr("coord.driver.net.listeners.client_descriptors", lambda: 0)
+    monkeypatch.setattr("coord.server.driver.net.listeners.client_descriptors", lambda: 0)
     async with opened(1, tmp_path) as served:
         links = served.replica.links
         client = served.config.listen

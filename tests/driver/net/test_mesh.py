@@ -11,18 +11,18 @@ import pytest
 import trio
 import trio.testing
 
-from coord.driver.net import mesh
-from coord.driver.net.mesh import DIAL_AGAIN_S, HELLO_S, SILENCE_MIN_MS
-from coord.driver.net.peer_links import (
+from coord.server.driver.net import mesh
+from coord.server.driver.net.mesh import DIAL_AGAIN_S, HELLO_S, SILENCE_MIN_MS
+from coord.server.driver.net.peer_links import (
     FRAME_BYTES_MAX,
     HELLO_BYTES_MAX,
     LENGTH,
     NO_FRAME,
     PeerSocket,
 )
-from coord.driver.net.sockets import UnknownNameError
-from coord.driver.net.tls import HandshakeError, MuteError
-from coord.driver.net.tls_socket import TlsSocket
+from coord.server.driver.net.sockets import UnknownNameError
+from coord.server.driver.net.tls import HandshakeError, MuteError
+from coord.server.driver.net.tls_socket import TlsSocket
 from tests.driver.net.listening import (
     ACCEPT,
     NEED,

@@ -6,13 +6,13 @@ from contextlib import closing
 
 import pytest
 
-from coord.driver.net.peer_links import HELLO_BYTES_MAX, LENGTH, PeerSocket
-from coord.driver.net.poller import Poller
-from coord.driver.net.readiness import READ
-from coord.replica.messages import Forward, PeerMessageError, Ping, decode, encode
-from coord.replica.peers.links import Link
-from coord.replica.peers.pieces import Reassembly
-from coord.wire.frames import FrameBuffer
+from coord.base.wire.frames import FrameBuffer
+from coord.core.replica.messages import Forward, PeerMessageError, Ping, decode, encode
+from coord.core.replica.peers.links import Link
+from coord.core.replica.peers.pieces import Reassembly
+from coord.server.driver.net.peer_links import HELLO_BYTES_MAX, LENGTH, PeerSocket
+from coord.server.driver.net.poller import Poller
+from coord.server.driver.net.readiness import READ
 from tests.driver.net.socket_pairs import ends, linked, read_all
 from tests.support.episodes import twice
 

@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.driver.net.buffers import RECEIVE_BYTES, SHORT_BYTES
-from coord.driver.net.client_connections import TERSE_BYTES, ClientSocket
-from coord.driver.net.readiness import READ
+from coord.server.driver.net.buffers import RECEIVE_BYTES, SHORT_BYTES
+from coord.server.driver.net.client_connections import TERSE_BYTES, ClientSocket
+from coord.server.driver.net.readiness import READ
 from tests.driver.net.socket_pairs import ends, linked
 from tests.replica.served import Served
 

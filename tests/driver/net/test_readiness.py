@@ -9,7 +9,14 @@ from contextlib import ExitStack, closing
 import pytest
 import trio
 
-from coord.driver.net.readiness import READ, RING, WRITE, open_bell, open_readiness, until_ready
+from coord.server.driver.net.readiness import (
+    READ,
+    RING,
+    WRITE,
+    open_bell,
+    open_readiness,
+    until_ready,
+)
 
 
 @pytest.fixture(params=[(), ("epoll",), ("epoll", "kqueue"), ("epoll", "kqueue", "poll")], ids=str)

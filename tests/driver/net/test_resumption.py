@@ -11,9 +11,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from coord.config.credentials import contexts
-from coord.driver.net import resumption
-from coord.driver.net.tls_socket import TlsSocket
+from coord.server.config.credentials import contexts
+from coord.server.driver.net import resumption
+from coord.server.driver.net.tls_socket import TlsSocket
 from tests.support.certificates import Authority
 
 HOUR = 3600

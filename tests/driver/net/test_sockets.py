@@ -11,14 +11,14 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from coord.driver.net import sockets
-from coord.driver.net.client_connections import ClientSocket
-from coord.driver.net.listeners import Listener
-from coord.driver.net.poller import Poller
-from coord.driver.net.sockets import connect
-from coord.driver.resources import MEMORY_EVERY_S, MemoryTrimmer, client_descriptors
-from coord.host import dns
-from coord.wire.address import Address
+from coord.base.host import dns
+from coord.base.wire.address import Address
+from coord.server.driver.net import sockets
+from coord.server.driver.net.client_connections import ClientSocket
+from coord.server.driver.net.listeners import Listener
+from coord.server.driver.net.poller import Poller
+from coord.server.driver.net.sockets import connect
+from coord.server.driver.resources import MEMORY_EVERY_S, MemoryTrimmer, client_descriptors
 from tests.support.processes import has_ipv6, reserve_ports
 
 NOBODYS = "192.0.2.1"
@@ -49,7 +49,7 @@ class Resolver:
 @pytest.fixture
 def names(monkeypatch):
     made = Resolver(socket.getaddrinfo)
-    monkeypatch.setattr("coord.host.dns.FRESH_S", 30)
+    monkeypatch.setattr("coord.base.host.dns.FRESH_S", 30)
     monkeypatch.setattr(socket, "getaddrinfo", made.look_up)
     yield made
     forget()
@@ -320,6 +320,6 @@ def test_a_closed_listener_leaves_the_poller(stack, port):
 
 
 def forget():
-    """Clear the DNS cache of `coord.host.dns`."""
+    """Clear the DNS cache of `coord.base.host.dns`."""
     dns._last.clear()
     dns._newest.clear()

@@ -11,16 +11,16 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from coord.config.credentials import CredentialFiles, contexts
-from coord.driver.bug_containment import REMEMBERED_MAX, SAID_AGAIN_S, Complaints
-from coord.driver.net import tls
-from coord.driver.net.buffers import SEND_BYTES, SHORT_BYTES, receive, send_buffer_of
-from coord.driver.net.peer_links import PeerSocket
-from coord.driver.net.poller import Poller
-from coord.driver.net.tls import HANDSHAKE_S, HandshakeError, shake_hands, speaks_tls
-from coord.driver.net.tls_socket import TlsSocket
-from coord.replica.peers.links import Link
-from coord.wire.frames import encode_frame
+from coord.base.wire.frames import encode_frame
+from coord.core.replica.peers.links import Link
+from coord.server.config.credentials import CredentialFiles, contexts
+from coord.server.driver.bug_containment import REMEMBERED_MAX, SAID_AGAIN_S, Complaints
+from coord.server.driver.net import tls
+from coord.server.driver.net.buffers import SEND_BYTES, SHORT_BYTES, receive, send_buffer_of
+from coord.server.driver.net.peer_links import PeerSocket
+from coord.server.driver.net.poller import Poller
+from coord.server.driver.net.tls import HANDSHAKE_S, HandshakeError, shake_hands, speaks_tls
+from coord.server.driver.net.tls_socket import TlsSocket
 from tests.driver.net.socket_pairs import record_count
 from tests.support.certificates import LATER, LONG_AGO, Authority
 

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
+from coord.base.wire.records import acl_of_text
 from coord.client import blocking
-from coord.wire.records import acl_of_text
 from tests.support.commands import coord_here, start_coord
 from tests.support.processes import wait_for
 from tests.support.servers import CoordEnsemble
 
-QUICK = "from coord.publishing import following\nfollowing.RETRY_S = 0.2, 0.2"
+QUICK = "from coord.programs.publishing import following\nfollowing.RETRY_S = 0.2, 0.2"
 
 
 @pytest.fixture(scope="module")

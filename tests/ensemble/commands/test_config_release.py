@@ -129,7 +129,7 @@ def all_are(state):
 
 @pytest.mark.skipif(shutil.which("haproxy") is None, reason="haproxy is not installed")
 def test_a_release_arrives_a_bad_one_is_refused_and_a_reader_starts_alone(tmp_path, monkeypatch):
-    monkeypatch.setattr("coord.publishing.reader_reports.OTHERS_S", PATIENCE_S)
+    monkeypatch.setattr("coord.programs.publishing.reader_reports.OTHERS_S", PATIENCE_S)
     with CoordEnsemble(tmp_path / "coord", 3, history=True) as ensemble, ExitStack() as stack:
         shop = Shop(ensemble.hosts, tmp_path, stack)
         readers = [shop.start_reader(name) for name in READERS]

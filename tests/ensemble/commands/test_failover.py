@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from coord.failover.driver import StepError
-from coord.failover.hooks import run_hook
+from coord.programs.failover.driver import StepError
+from coord.programs.failover.hooks import run_hook
 from tests.support import failover_hosts as example
 from tests.support.commands import coord_here, run, start_coord
 from tests.support.failover_hosts import ELECTION, EXAMPLES, wait_for_states

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from coord.client import blocking
-from coord.state.passwords import digest_id
+from coord.core.state.passwords import digest_id
 from tests.publishing.folders import write
 from tests.support.commands import Background
 from tests.support.processes import PATIENCE_S, wait_for

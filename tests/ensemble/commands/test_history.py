@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from coord.state.passwords import digest_id
+from coord.core.state.passwords import digest_id
 from tests.ensemble.operating.paired_writes import pairs
 from tests.ensemble.support.changing_ensemble import SUPER
 from tests.ensemble.support.migrating_clients import DIGEST

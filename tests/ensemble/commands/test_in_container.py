@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from coord.storage.file_systems import kind_of
+from coord.server.storage.file_systems import kind_of
 from tests.support.commands import ENVIRONMENT, coord_here, run
 from tests.support.processes import ALONE, PATIENCE_S
 

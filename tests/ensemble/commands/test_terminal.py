@@ -24,7 +24,7 @@ for line in sys.stdin:
 """
 SLOW_BACKUP = """
 import trio
-from coord.backup_service import download, source
+from coord.programs.backup_service import download, source
 async def hang(_first, _fetch):
     print("downloading", flush=True)
     await trio.sleep_forever()

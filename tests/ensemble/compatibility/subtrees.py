@@ -1,6 +1,6 @@
 """Reads a whole subtree, to compare it between ZooKeeper and coord."""
 
-from coord.state import record
+from coord.core.state import record
 from tests.support import frames
 
 

@@ -9,13 +9,13 @@ import attrs
 import pytest
 from kazoo.security import make_digest_acl_credential
 
-from coord.operations.machine import StateMachine
-from coord.state import record
-from coord.storage.storage import Storage
-from coord.storage.tree import TreeStore
-from coord.zookeeper.backup import record_of
-from coord.zookeeper.folder import follow_logs, newest_snapshot
-from coord.zookeeper.tree import scratch_tree
+from coord.core.operations.machine import StateMachine
+from coord.core.state import record
+from coord.server.storage.storage import Storage
+from coord.server.storage.tree import TreeStore
+from coord.server.zookeeper.backup import record_of
+from coord.server.zookeeper.folder import follow_logs, newest_snapshot
+from coord.server.zookeeper.tree import scratch_tree
 from tests.ensemble.compatibility.subtrees import seen_below
 from tests.ensemble.conftest import require_zookeeper
 from tests.storage.survivors import StoredShell

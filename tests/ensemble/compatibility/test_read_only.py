@@ -4,7 +4,7 @@ from contextlib import suppress
 
 import pytest
 
-from coord.wire.errors import NotReadOnly
+from coord.base.wire.errors import NotReadOnly
 from tests.support.probe import ClosedError, Probe
 from tests.support.processes import wait_for
 from tests.support.servers import CoordEnsemble

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
-from coord.operations.ensemble import configuration_text
+from coord.core.consensus.configuration import Configuration, EnsembleMember, MemberRole
+from coord.core.operations.ensemble import configuration_text
 from tests.ensemble.conftest import require_zookeeper
 from tests.operations.server import SETTINGS
 from tests.support.servers import JVM_QUICK, ZooKeeperEnsemble

@@ -2,7 +2,7 @@
 
 from urllib.parse import quote
 
-from coord.state.passwords import digest_id
+from coord.core.state.passwords import digest_id
 from tests.ensemble.operating.admin_ports import AdminEnsemble
 from tests.ensemble.support.migrating_clients import DIGEST
 

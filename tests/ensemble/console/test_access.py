@@ -17,14 +17,14 @@ import trio
 from kazoo.security import ACL, Id, make_digest_acl
 
 from coord import client
-from coord.admin_requests import alter
-from coord.console.pages import FILES
-from coord.driver.admin.console_edits import ConsoleEdits
-from coord.state.passwords import digest_id
-from coord.status.admin_pages import COMMANDS, PLACES, SYNONYMS
-from coord.status.four_letter_words import SLICED, WORDS
-from coord.wire.numbers import OpCode, UserAction
-from coord.wire.requests import ReconfigRequest
+from coord.base.wire.numbers import OpCode, UserAction
+from coord.base.wire.requests import ReconfigRequest
+from coord.core.console.pages import FILES
+from coord.core.state.passwords import digest_id
+from coord.core.status.admin_pages import COMMANDS, PLACES, SYNONYMS
+from coord.core.status.four_letter_words import SLICED, WORDS
+from coord.programs.admin_requests import alter
+from coord.server.driver.admin.console_edits import ConsoleEdits
 from tests.console.queues import QueueStage
 from tests.console.teams import SUPER, user_change
 from tests.ensemble.operating.admin_ports import AdminEnsemble

@@ -10,7 +10,7 @@ from http.client import HTTPConnection
 import pytest
 from kazoo.security import make_acl, make_digest_acl
 
-from coord.status.admin_pages import JSON
+from coord.core.status.admin_pages import JSON
 from tests.ensemble.console.editable_ensemble import EditableEnsemble
 from tests.ensemble.operating.admin_ports import AdminEnsemble
 from tests.ensemble.support.changing_ensemble import SUPER

@@ -11,8 +11,8 @@ from datetime import UTC, datetime
 import pytest
 
 from coord.client import blocking
-from coord.failover.rules.state import Election, Health, Phase, Report
-from coord.failover.znodes import STATE, encoded, member
+from coord.programs.failover.rules.state import Election, Health, Phase, Report
+from coord.programs.failover.znodes import STATE, encoded, member
 from tests.ensemble.operating.admin_ports import AdminEnsemble
 from tests.support import frames
 from tests.support.browser import CHROMIUM, chromium

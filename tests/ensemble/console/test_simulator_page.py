@@ -9,8 +9,8 @@ from urllib.parse import urlencode
 
 import pytest
 
-from coord.console.simulator.stories import STORIES
-from coord.console.site import VERSION, installed_pyodide
+from coord.core.console.simulator.stories import STORIES
+from coord.core.console.site import VERSION, installed_pyodide
 from tests.console.simulator.films import film_of
 from tests.ensemble.operating.admin_ports import AdminEnsemble
 from tests.support.browser import CHROMIUM, SCREENS, chromium
@@ -66,7 +66,7 @@ def site(tmp_path_factory):
     if installed_pyodide() is None:
         pytest.skip(f"pyodide is not installed: npm install pyodide@{VERSION}")
     top = tmp_path_factory.mktemp("www")
-    write = [sys.executable, "-m", "coord.console.site", top / "a b" / "demo"]
+    write = [sys.executable, "-m", "coord.core.console.site", top / "a b" / "demo"]
     subprocess.run(write, check=True, capture_output=True, timeout=PATIENCE_S)
     with (top / "a b/demo/site-worker.js").open("a") as worker:
         worker.write(REPORTER)

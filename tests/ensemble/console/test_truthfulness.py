@@ -14,8 +14,8 @@ import trio
 from kazoo.security import make_acl, make_digest_acl
 
 from coord import client
-from coord.state.passwords import digest_id
-from coord.wire.numbers import OpCode, UserAction
+from coord.base.wire.numbers import OpCode, UserAction
+from coord.core.state.passwords import digest_id
 from tests.console.teams import SUPER, user_change
 from tests.ensemble.console.editable_ensemble import EditableEnsemble
 from tests.support.browser import CHROMIUM, chromium

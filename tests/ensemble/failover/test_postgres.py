@@ -16,13 +16,13 @@ import trio
 import trustme
 from attrs import evolve
 
-from coord.failover.driver import Duty, Order, StepError
-from coord.failover.postgres.copy import Copy
-from coord.failover.postgres.debian import Installation
-from coord.failover.postgres.driver import PostgresDriver
-from coord.failover.postgres.server import Server
-from coord.failover.rules.actions import Cause
-from coord.failover.rules.state import Voters
+from coord.programs.failover.driver import Duty, Order, StepError
+from coord.programs.failover.postgres.copy import Copy
+from coord.programs.failover.postgres.debian import Installation
+from coord.programs.failover.postgres.driver import PostgresDriver
+from coord.programs.failover.postgres.server import Server
+from coord.programs.failover.rules.actions import Cause
+from coord.programs.failover.rules.state import Voters
 from tests.support.commands import run
 from tests.support.failover_hosts import EXAMPLES, Host
 from tests.support.postgres_hosts import Database, connect, databases_missing, programs

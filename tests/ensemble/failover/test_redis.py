@@ -9,12 +9,12 @@ import pytest
 import trio
 from attrs import evolve
 
-from coord.failover.driver import Duty, Order, StepError
-from coord.failover.redis.driver import RedisDriver
-from coord.failover.redis.link import Login
-from coord.failover.redis.position import KEY
-from coord.failover.redis.settings import flaws_in
-from coord.failover.rules.actions import Cause
+from coord.programs.failover.driver import Duty, Order, StepError
+from coord.programs.failover.redis.driver import RedisDriver
+from coord.programs.failover.redis.link import Login
+from coord.programs.failover.redis.position import KEY
+from coord.programs.failover.redis.settings import flaws_in
+from coord.programs.failover.rules.actions import Cause
 from tests.ensemble.failover import redis_rounds
 from tests.support import failover_hosts as example
 from tests.support.failover_hosts import Host, Writer, redis, wait_for_states

@@ -5,8 +5,8 @@ from contextlib import contextmanager
 
 import pytest
 
-from coord.backups.followed_backup import backups_in, stretches_in
-from coord.storage.tree_file import checkpoint_in
+from coord.server.backups.followed_backup import backups_in, stretches_in
+from coord.server.storage.tree_file import checkpoint_in
 from tests.ensemble.support.changing_ensemble import SUPER
 from tests.ensemble.support.migrating_clients import GuardedEnsemble
 from tests.support.commands import coord_after, coord_here, run, start_coord

@@ -4,7 +4,7 @@ import shutil
 from functools import partial
 from pathlib import Path
 
-from coord.storage.write_ahead import AHEAD, PAGE_BYTES
+from coord.server.storage.write_ahead import AHEAD, PAGE_BYTES
 from tests.ensemble.flips import Flipping, play
 from tests.support.probe import Probe
 from tests.support.processes import wait_for

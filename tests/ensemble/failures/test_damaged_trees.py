@@ -5,11 +5,11 @@ import shutil
 
 import pytest
 
-from coord.backups.catch_up import accept_stale, bring_up_to_date, write_checkpoint
-from coord.state.record import HEAD_AT, sealed
-from coord.state.store import PATH_KEY, Table
-from coord.storage.storage import Storage
-from coord.storage.tree_file import PathKeys
+from coord.core.state.record import HEAD_AT, sealed
+from coord.core.state.store import PATH_KEY, Table
+from coord.server.backups.catch_up import accept_stale, bring_up_to_date, write_checkpoint
+from coord.server.storage.storage import Storage
+from coord.server.storage.tree_file import PathKeys
 from tests.storage.samples import flip_bit
 from tests.support.processes import wait_for
 from tests.support.servers import PATIENT_MS, CoordEnsemble, kazoo

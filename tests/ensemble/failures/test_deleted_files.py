@@ -13,11 +13,11 @@ from urllib.request import ProxyHandler, build_opener
 import pytest
 
 import coord
-from coord.console.pages import FILES
-from coord.status.diagnosis import VOTER_LOST
-from coord.storage.errors import DamagedLog
-from coord.storage.file_systems import SCRATCH, kind_of
-from coord.storage.storage import Storage
+from coord.core.console.pages import FILES
+from coord.core.status.diagnosis import VOTER_LOST
+from coord.server.storage.errors import DamagedLog
+from coord.server.storage.file_systems import SCRATCH, kind_of
+from coord.server.storage.storage import Storage
 from tests.ensemble.upgrade import RELEASES, has, unpack
 from tests.storage.power_cuts import ending_with
 from tests.storage.samples import history
@@ -179,8 +179,8 @@ def test_a_running_replica_needs_no_file_of_the_package(tmp_path):
 
 FAULTY = """
 from coord.cli.main import main
-from coord.console import locks
-from coord.status import admin_pages, four_letter_words
+from coord.core.console import locks
+from coord.core.status import admin_pages, four_letter_words
 
 def at_once(*_):
     raise FileNotFoundError("at once")
@@ -215,7 +215,10 @@ def test_a_fault_in_one_answer_ends_that_answer_alone(tmp_path):
 
 OPEN_FOLDER = """
 from pathlib import Path
-from coord.storage import storage
+if Path("coord/storage").is_dir():  # up to 0.19
+    from coord.storage import storage
+else:
+    from coord.server.storage import storage
 assert Path(storage.__file__).is_relative_to(Path.cwd())
 storage.Storage.open(Path("../data"), 1).close()
 """

@@ -12,8 +12,8 @@ import pytest
 from kazoo.exceptions import QuotaExceededError
 
 from coord.client import QuotaExceeded, blocking
-from coord.storage.errors import DiskFull
-from coord.storage.storage import Storage
+from coord.server.storage.errors import DiskFull
+from coord.server.storage.storage import Storage
 from tests.support import frames
 from tests.support.commands import coord_here, run_coord
 from tests.support.probe import ClosedError, Probe

@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from coord.storage.write_ahead import AHEAD, FILE_BYTES
+from coord.server.storage.write_ahead import AHEAD, FILE_BYTES
 from tests.ensemble.support.powercut import (
     TracedDisk,
     replies,

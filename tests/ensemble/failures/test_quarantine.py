@@ -7,7 +7,7 @@ replica at any time.
 import re
 import shutil
 
-from coord.storage.quarantine import LIFT
+from coord.server.storage.quarantine import LIFT
 from tests.support.commands import coord_here
 from tests.support.probe import Probe
 from tests.support.processes import wait_for

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.skipif(not hasattr(os, "fork"), reason="needs a system 
 PRELUDE = """
 import functools, os, signal, sys, threading, time, warnings
 from coord import client
-from coord.host import forks
+from coord.base.host import forks
 
 warnings.simplefilter("ignore", DeprecationWarning)  # of a fork beside threads
 print = functools.partial(print, flush=True)

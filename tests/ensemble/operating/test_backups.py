@@ -7,8 +7,8 @@ from functools import partial
 
 import pytest
 
-from coord.state.record import data_of
-from coord.storage.storage import Storage
+from coord.core.state.record import data_of
+from coord.server.storage.storage import Storage
 from tests.ensemble.operating.paired_writes import pairs
 from tests.ensemble.support.changing_ensemble import SUPER
 from tests.ensemble.support.migrating_clients import GuardedEnsemble

@@ -8,8 +8,8 @@ import subprocess
 import pytest
 import trio
 
-from coord.driver.admin.http_server import Admin
-from coord.status.admin_pages import Page
+from coord.core.status.admin_pages import Page
+from coord.server.driver.admin.http_server import Admin
 from tests.support.commands import Background
 from tests.support.processes import PATIENCE_S
 

@@ -4,7 +4,7 @@ import signal
 from contextlib import ExitStack
 
 from coord import client
-from coord.driver.draining import CLIENTS_MIN
+from coord.server.driver.draining import CLIENTS_MIN
 from tests.support.probe import Probe
 from tests.support.processes import wait_for
 from tests.support.servers import CoordEnsemble

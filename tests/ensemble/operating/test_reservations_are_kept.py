@@ -1,7 +1,7 @@
 """How restore, rescue, export and history treat reservations (locks with a TTL)."""
 
+from coord.base.wire.reservations import SIGN
 from coord.client import blocking
-from coord.wire.reservations import SIGN
 from tests.ensemble.security.teams import SUPER, SUPER_DIGEST
 from tests.support.commands import coord_here, start_coord
 from tests.support.processes import four_letter_word, wait_for

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.config import load
+from coord.server.config import load
 from tests.support.commands import coord_here
 from tests.support.processes import ServerProcess, reserve_ports, wait_for
 from tests.support.secure_servers import PLACEHOLDER_PORTS

@@ -4,7 +4,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from coord.state.passwords import digest_id
+from coord.core.state.passwords import digest_id
 from tests.support.commands import coord_here
 from tests.support.servers import CoordEnsemble
 

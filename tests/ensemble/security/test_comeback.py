@@ -10,7 +10,7 @@ from contextlib import contextmanager
 import pytest
 
 from coord import client
-from coord.host import dns
+from coord.base.host import dns
 from tests.client.comeback.table import Table, as_background_thread
 from tests.ensemble.security.tls_ensembles import TlsEnsemble
 from tests.support.certificates import LONG_AGO, Authority

@@ -1,6 +1,6 @@
 """What a replica does if its file does not mention access, or disagrees with its data."""
 
-from coord.state.passwords import digest_id
+from coord.core.state.passwords import digest_id
 from tests.support.commands import coord_here
 from tests.support.processes import wait_for
 from tests.support.servers import CoordEnsemble

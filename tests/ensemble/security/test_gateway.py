@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 from kazoo.security import make_acl
 
-from coord.host import unix
-from coord.host.descriptors import take_descriptors
+from coord.base.host import unix
+from coord.base.host.descriptors import take_descriptors
 from tests.ensemble.security.teams import SUPER, closed_ensemble, operate
 from tests.gateway.callers import PATIENT, Answer, Caller
 from tests.support.certificates import LATER, Authority

@@ -8,7 +8,7 @@ import subprocess
 import pytest
 from kazoo.security import make_acl
 
-from coord.config.sasl import KeytabError, logins
+from coord.server.config.sasl import KeytabError, logins
 from tests.ensemble.support.zkcli import needs_zkcli, run
 from tests.support.processes import ServerProcess, reserve_ports, wait_for
 from tests.support.servers import CoordEnsemble, kazoo

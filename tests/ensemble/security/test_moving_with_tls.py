@@ -170,8 +170,8 @@ def test_a_client_certificate_of_the_manual_cannot_act_as_the_replica_that_it_is
         hosts.run(host, example(PAGE, "tls-prepare"))
     # coord does not start with a client's certificate, but an intruder's program would.
     intruder = (
-        "from coord.config import credentials; from coord.cli.main import main\n"
-        "from coord.driver.reporting import Reporter; import trio\n"
+        "from coord.server.config import credentials; from coord.cli.main import main\n"
+        "from coord.server.driver.reporting import Reporter; import trio\n"
         "credentials._self_handshake = lambda *_: {}\n"
         "Reporter.watch_certificates = lambda _: trio.sleep_forever()\n"
         "main()"

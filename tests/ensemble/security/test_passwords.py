@@ -12,7 +12,7 @@ import pytest
 from kazoo.exceptions import NoAuthError
 from kazoo.security import make_acl
 
-from coord.state.passwords import digest_id
+from coord.core.state.passwords import digest_id
 from tests.ensemble.conftest import require_zookeeper
 from tests.ensemble.support.changing_ensemble import SUPER
 from tests.ensemble.support.migrating_clients import GuardedEnsemble, migrating
@@ -27,7 +27,7 @@ SHA3 = (
     f"{PROVIDER}.digestAlg=SHA3-256",
     f"{PROVIDER}.superDigest={digest_id(SUPER.encode(), 'SHA3-256')}",
 )
-LONG_QUIET = "from coord.migration import switch; switch.QUIET_S = 2.0"
+LONG_QUIET = "from coord.programs.migration import switch; switch.QUIET_S = 2.0"
 """Set-up code that makes `coord migrate` wait 2 s for ZooKeeper to be free of writes.
 
 On a busy machine, an active writer can pause for longer than the usual 0.2 s.

@@ -13,8 +13,8 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from coord.config import load
-from coord.config.config import CONFIG_DIR_PREFIX
+from coord.server.config import load
+from coord.server.config.config import CONFIG_DIR_PREFIX
 from tests.ensemble.security.secure_ensemble import (
     HOST,
     await_health,

@@ -15,8 +15,8 @@ from kazoo.security import ACL, Id
 from coord import client
 from coord.cli.data.restore import refuse_beside
 from coord.cli.serve.joining import joined
-from coord.config import load
-from coord.config.config import Address
+from coord.server.config import load
+from coord.server.config.config import Address
 from tests.ensemble.library.exiting_holders import BEGINNING, STUBBORN, is_free
 from tests.ensemble.security.tls_ensembles import OldTlsEnsemble, TlsEnsemble
 from tests.ensemble.support.load_under_kills import LoadUnderKills

@@ -13,9 +13,9 @@ import pytest
 
 from coord import client
 from coord.cli.connecting import monitor
-from coord.config import load
-from coord.config.credentials import contexts, status_context
-from coord.state.passwords import digest_id
+from coord.core.state.passwords import digest_id
+from coord.server.config import load
+from coord.server.config.credentials import contexts, status_context
 from tests.ensemble.conftest import require_zookeeper
 from tests.support.certificates import LONG_AGO, Authority, admits
 from tests.support.commands import ENVIRONMENT, run, run_coord

@@ -9,9 +9,9 @@ from typing import Any
 import trio
 
 from coord import client
-from coord.admin_requests import alter
-from coord.state.passwords import digest_id
-from coord.wire.requests import AlterReply, EnsembleTold, ReconfigRequest
+from coord.base.wire.requests import AlterReply, EnsembleTold, ReconfigRequest
+from coord.core.state.passwords import digest_id
+from coord.programs.admin_requests import alter
 from tests.support.processes import PATIENCE_S, wait_for
 from tests.support.servers import CoordEnsemble
 

@@ -8,7 +8,7 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import ConnectionLoss, SessionExpiredError
 from kazoo.security import make_acl, make_digest_acl
 
-from coord.state.passwords import digest_id
+from coord.core.state.passwords import digest_id
 from tests.ensemble.support.changing_ensemble import SUPER
 from tests.support.commands import start_coord
 from tests.support.processes import PATIENCE_S

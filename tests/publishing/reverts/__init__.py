@@ -1,1 +1,1 @@
-"""Tests of `coord.publishing.reverts`: undoing a published change to a configuration."""
+"""Tests of `coord.programs.publishing.reverts`: undoing a published change to a configuration."""

@@ -5,11 +5,11 @@ A *release* is one published version of a configuration. It may take several tra
 
 import pytest
 
-from coord.history.changes import Action, Author, Gap, ZnodeChange, ZnodeVersion
-from coord.history.reading import NoSuchVersion, ZnodeHistory
-from coord.publishing.notes import Note
-from coord.publishing.reverts.subtree_revert import before_last_release
-from coord.state.record import OPEN_ACL, NodeKind
+from coord.core.state.record import OPEN_ACL, NodeKind
+from coord.programs.publishing.notes import Note
+from coord.programs.publishing.reverts.subtree_revert import before_last_release
+from coord.server.history.changes import Action, Author, Gap, ZnodeChange, ZnodeVersion
+from coord.server.history.reading import NoSuchVersion, ZnodeHistory
 
 pytestmark = pytest.mark.short
 

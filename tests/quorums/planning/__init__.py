@@ -1,1 +1,1 @@
-"""Tests of `coord.quorums.planning`, the planner that compares quorum systems."""
+"""Tests of `coord.core.quorums.planning`, the planner that compares quorum systems."""

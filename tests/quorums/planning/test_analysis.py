@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.quorums import parse
-from coord.quorums.planning import Analysis, Assumptions, Delays, TooLargeError, analyse
+from coord.core.quorums import parse
+from coord.core.quorums.planning import Analysis, Assumptions, Delays, TooLargeError, analyse
 
 
 def figures(text: str, count: int, **assumed: float) -> Analysis:

@@ -5,9 +5,9 @@ from operator import attrgetter
 
 import pytest
 
-from coord.quorums import QuorumError, parse
-from coord.quorums.planning import Assumptions, Delays, Objective, plan
-from coord.quorums.planning.candidates import texts
+from coord.core.quorums import QuorumError, parse
+from coord.core.quorums.planning import Assumptions, Delays, Objective, plan
+from coord.core.quorums.planning.candidates import texts
 
 NEAR = 1.0
 FAR = 40.0

@@ -2,7 +2,7 @@
 
 from hypothesis import given
 
-from coord.quorums.planning.classes import Classes, ways
+from coord.core.quorums.planning.classes import Classes, ways
 from tests.quorums import drawn
 
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.quorums import parse
-from coord.quorums.planning import Assumptions, Delays, analyse
+from coord.core.quorums import parse
+from coord.core.quorums.planning import Assumptions, Delays, analyse
 
 
 def test_delays_must_be_those_of_the_voters():

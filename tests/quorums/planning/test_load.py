@@ -6,7 +6,7 @@ replica serves. The probabilities of the quorums are chosen to minimize it.
 
 import pytest
 
-from coord.quorums.planning.load import load
+from coord.core.quorums.planning.load import load
 
 
 @pytest.mark.parametrize(

@@ -3,10 +3,10 @@
 import pytest
 from hypothesis import given
 
-from coord.quorums import QuorumSystem, parse
-from coord.quorums.expression import mask_of
-from coord.quorums.planning.migration import Step, migration
-from coord.quorums.tolerance import LiveVoters, tolerance
+from coord.core.quorums import QuorumSystem, parse
+from coord.core.quorums.expression import mask_of
+from coord.core.quorums.planning.migration import Step, migration
+from coord.core.quorums.tolerance import LiveVoters, tolerance
 from tests.quorums.drawn import systems
 
 

@@ -1,7 +1,7 @@
 """`look_ahead` predicts what works with some replicas down, and what each further failure stops."""
 
-from coord.quorums import parse
-from coord.quorums.planning import look_ahead
+from coord.core.quorums import parse
+from coord.core.quorums.planning import look_ahead
 
 
 def test_the_outlook_names_the_next_critical_failure_and_what_it_stops():

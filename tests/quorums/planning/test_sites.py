@@ -4,11 +4,11 @@ from statistics import fmean
 
 import pytest
 
-from coord.quorums import parse
-from coord.quorums.planning import Assumptions, Objective
-from coord.quorums.planning.candidates import any_two_sites, plan_for
-from coord.quorums.planning.sites import infer_sites, site_figures
-from coord.quorums.site_loss import SiteLoss
+from coord.core.quorums import parse
+from coord.core.quorums.planning import Assumptions, Objective
+from coord.core.quorums.planning.candidates import any_two_sites, plan_for
+from coord.core.quorums.planning.sites import infer_sites, site_figures
+from coord.core.quorums.site_loss import SiteLoss
 from tests.quorums.sited import ANY_TWO, SYSTEMS, delays, sited_ensemble, sites, timed_write
 
 

@@ -2,9 +2,9 @@
 
 from struct import pack
 
-from coord import jute
-from coord.wire.opcodes import OpCode
-from coord.wire.requests import GetDataRequest, SetDataRequest
+from coord.base import jute
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.requests import GetDataRequest, SetDataRequest
 
 
 def get(xid: int, path: str = "/large") -> bytes:

@@ -1,10 +1,10 @@
 """Helpers for replies so long that a replica builds them in steps, such as big child lists."""
 
-from coord.operations.slices import SLICE_NAMES
-from coord.state.dict_store import DictStore
-from coord.state.record import with_children
-from coord.wire import requests as r
-from coord.wire.opcodes import OpCode
+from coord.base.wire import requests as r
+from coord.base.wire.opcodes import OpCode
+from coord.core.operations.slices import SLICE_NAMES
+from coord.core.state.dict_store import DictStore
+from coord.core.state.record import with_children
 from tests.replica.served import Served, ServedClient
 
 MANY = 2 * SLICE_NAMES + 1

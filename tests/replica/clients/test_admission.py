@@ -4,13 +4,13 @@ from struct import pack
 
 import pytest
 
-from coord.replica.clients.admission import DISAPPOINTED_MAX, READ_ONLY_AFTER_MS
-from coord.replica.clients.local_modes import MODES, OFF, UPGRADE
-from coord.replica.clients.refusal_log import NO_LEADER
-from coord.state.sessions import LOCAL_IDS, password_of
-from coord.wire.errors import NotReadOnly
-from coord.wire.opcodes import OpCode
-from coord.wire.requests import AuthRequest
+from coord.base.wire.errors import NotReadOnly
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.requests import AuthRequest
+from coord.core.replica.clients.admission import DISAPPOINTED_MAX, READ_ONLY_AFTER_MS
+from coord.core.replica.clients.local_modes import MODES, OFF, UPGRADE
+from coord.core.replica.clients.refusal_log import NO_LEADER
+from coord.core.state.sessions import LOCAL_IDS, password_of
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.served import Served, ServedClient
 

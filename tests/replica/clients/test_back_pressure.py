@@ -5,10 +5,10 @@ from struct import pack, unpack_from
 
 import pytest
 
-from coord.replica.clients import back_pressure, connections
-from coord.replica.clients.back_pressure import PORTION_BYTES, TURN_BYTES, UNSENT_BYTES_MAX
-from coord.replica.clients.outbox import FINISH_MS
-from coord.wire.opcodes import OpCode
+from coord.base.wire.opcodes import OpCode
+from coord.core.replica.clients import back_pressure, connections
+from coord.core.replica.clients.back_pressure import PORTION_BYTES, TURN_BYTES, UNSENT_BYTES_MAX
+from coord.core.replica.clients.outbox import FINISH_MS
 from tests.replica.clients.encoded_requests import get, put, sync
 from tests.replica.served import Served, ServedClient, limited
 

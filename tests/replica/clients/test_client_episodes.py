@@ -10,13 +10,13 @@ from collections.abc import Callable
 
 import pytest
 
-from coord.operations.sessions import ExpireRequest, Internal
-from coord.operations.slices import BUDGET
-from coord.replica.clients.admission import READ_ONLY_AFTER_MS
-from coord.replica.clients.outbox import FINISH_MS
-from coord.replica.clients.refusal_log import LINES_MAX, SAID_AGAIN_MS
-from coord.replica.disk_reserve import MIB, Space
-from coord.wire.numbers import CreateFlag, OpCode
+from coord.base.wire.numbers import CreateFlag, OpCode
+from coord.core.operations.sessions import ExpireRequest, Internal
+from coord.core.operations.slices import BUDGET
+from coord.core.replica.clients.admission import READ_ONLY_AFTER_MS
+from coord.core.replica.clients.outbox import FINISH_MS
+from coord.core.replica.clients.refusal_log import LINES_MAX, SAID_AGAIN_MS
+from coord.core.replica.disk_reserve import MIB, Space
 from tests.replica.clients.encoded_requests import LONG, get, put, sync
 from tests.replica.clients.long_replies import MANY, children, fill
 from tests.replica.disk_space import ROOMY

@@ -4,10 +4,10 @@ from struct import pack
 
 import pytest
 
-from coord.replica.clients import connections
-from coord.replica.clients.connections import KEPT_PAUSE_BYTES, Connection, InFlightRequest
-from coord.replica.clients.outbox import NOWHERE
-from coord.wire.opcodes import OpCode
+from coord.base.wire.opcodes import OpCode
+from coord.core.replica.clients import connections
+from coord.core.replica.clients.connections import KEPT_PAUSE_BYTES, Connection, InFlightRequest
+from coord.core.replica.clients.outbox import NOWHERE
 from tests.replica.served import resume_elsewhere
 
 TIMEOUT_MS = 3000

@@ -2,7 +2,7 @@
 
 A one-shot watch that the hidden event has used up fires late, once the client has been allowed to
 read for 3 s. In some cases the replica disconnects the client instead. The rules are those of
-`coord.replica.clients.hidden_events`.
+`coord.core.replica.clients.hidden_events`.
 """
 
 from struct import unpack_from
@@ -10,18 +10,18 @@ from weakref import WeakSet
 
 import pytest
 
-from coord.replica.clients.hidden_events import (
+from coord.base.wire import requests as r
+from coord.base.wire.numbers import AddWatchMode, EventType, OpCode, WatcherType
+from coord.base.wire.records import Acl, Id
+from coord.core.replica.clients.hidden_events import (
     GRACE_MS,
     LOOKUPS_PER_TICK,
     LOST_WATCHES_BYTES_MAX,
     SCAN_EVERY_MS,
 )
-from coord.state.passwords import digest_id
-from coord.state.store import Table
-from coord.state.tree import KEPT_CONTAINERS_KEY
-from coord.wire import requests as r
-from coord.wire.numbers import AddWatchMode, EventType, OpCode, WatcherType
-from coord.wire.records import Acl, Id
+from coord.core.state.passwords import digest_id
+from coord.core.state.store import Table
+from coord.core.state.tree import KEPT_CONTAINERS_KEY
 from tests.replica.company import Company
 from tests.replica.served import OPEN
 from tests.support import frames

@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.consensus.messages import PreVoteReply
-from coord.replica.clients.leaderless import QUESTION_NONCE, Leaderless
-from coord.wire.numbers import CreateFlag
+from coord.base.wire.numbers import CreateFlag
+from coord.core.consensus.messages import PreVoteReply
+from coord.core.replica.clients.leaderless import QUESTION_NONCE, Leaderless
 from tests.replica.ensemble import ServedEnsemble, WakingClient
 
 REQUESTS = {"write": lambda client: client.create("/a"), "sync": lambda client: client.sync()}

@@ -7,9 +7,9 @@ answers a sync.
 
 import pytest
 
-from coord.replica.clients.connections import InFlightRequest
-from coord.replica.clients.leases import ReadBarriers, ReplicaLease
-from coord.replica.messages import BarrierReply, BarrierRequest, Echo, encode
+from coord.core.replica.clients.connections import InFlightRequest
+from coord.core.replica.clients.leases import ReadBarriers, ReplicaLease
+from coord.core.replica.messages import BarrierReply, BarrierRequest, Echo, encode
 from tests.replica.ensemble import ServedEnsemble
 
 

@@ -5,16 +5,16 @@ from struct import unpack_from
 import attrs
 import pytest
 
-from coord.replica.clients.connections import InFlightRequest
-from coord.replica.clients.local_modes import KEEP, UPGRADE
-from coord.replica.clients.local_sessions import LocalSessions, is_withdrawn
-from coord.replica.clients.memory_budget import BACKLOG_BYTES
-from coord.replica.clients.origin import Origin
-from coord.state.sessions import LOCAL_IDS
-from coord.wire.multi import MultiOperation, MultiRequest
-from coord.wire.opcodes import OpCode
-from coord.wire.records import ConnectRequest, ConnectResponse
-from coord.wire.requests import CreateRequest
+from coord.base.wire.multi import MultiOperation, MultiRequest
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.records import ConnectRequest, ConnectResponse
+from coord.base.wire.requests import CreateRequest
+from coord.core.replica.clients.connections import InFlightRequest
+from coord.core.replica.clients.local_modes import KEEP, UPGRADE
+from coord.core.replica.clients.local_sessions import LocalSessions, is_withdrawn
+from coord.core.replica.clients.memory_budget import BACKLOG_BYTES
+from coord.core.replica.clients.origin import Origin
+from coord.core.state.sessions import LOCAL_IDS
 from tests.operations.shell import MachineShell
 from tests.replica.served import OPEN, Served, ServedClient
 from tests.state.trees import SETTINGS

@@ -2,14 +2,14 @@
 
 import pytest
 
-from coord import jute
-from coord.replica.clients import logins
-from coord.state import access
-from coord.state.permissions import SUPER
-from coord.wire import requests as r
-from coord.wire.errors import AuthFailed, InvalidAcl, NoAuth
-from coord.wire.numbers import OpCode
-from coord.wire.records import Acl, Id
+from coord.base import jute
+from coord.base.wire import requests as r
+from coord.base.wire.errors import AuthFailed, InvalidAcl, NoAuth
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.records import Acl, Id
+from coord.core.replica.clients import logins
+from coord.core.state import access
+from coord.core.state.permissions import SUPER
 from tests.operations.server import configuration, grant
 from tests.operations.shell import user_change
 from tests.replica.served import SETTINGS, ServedClient

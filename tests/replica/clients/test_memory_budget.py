@@ -4,9 +4,11 @@ from struct import pack
 
 import pytest
 
-from coord import jute
-from coord.operations.slices import Slices
-from coord.replica.clients.memory_budget import (
+from coord.base import jute
+from coord.base.wire import requests as r
+from coord.base.wire.opcodes import OpCode
+from coord.core.operations.slices import Slices
+from coord.core.replica.clients.memory_budget import (
     ARRIVAL_MS,
     BACKLOG_BYTES,
     CONNECTION_BYTES,
@@ -15,9 +17,7 @@ from coord.replica.clients.memory_budget import (
     STEP_BYTES,
     STEP_MS,
 )
-from coord.state.watches import BUDGET_BYTES
-from coord.wire import requests as r
-from coord.wire.opcodes import OpCode
+from coord.core.state.watches import BUDGET_BYTES
 from tests.replica.clients.encoded_requests import LONG, MIB
 from tests.replica.clients.long_replies import long_reply
 from tests.replica.served import Served, ServedClient, limited

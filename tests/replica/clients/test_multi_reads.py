@@ -4,14 +4,14 @@ from struct import unpack_from
 
 import pytest
 
-from coord import jute
-from coord.operations.slices import REPLY_BYTES_MAX, SLICE_NAMES
-from coord.state.dict_store import DictStore
-from coord.wire import requests as r
-from coord.wire.errors import BadArguments, MarshallingError, NoAuth, NoNode
-from coord.wire.multi import MultiOperation, MultiReply, MultiRequest
-from coord.wire.numbers import OpCode, Permission
-from coord.wire.records import Acl, Id
+from coord.base import jute
+from coord.base.wire import requests as r
+from coord.base.wire.errors import BadArguments, MarshallingError, NoAuth, NoNode
+from coord.base.wire.multi import MultiOperation, MultiReply, MultiRequest
+from coord.base.wire.numbers import OpCode, Permission
+from coord.base.wire.records import Acl, Id
+from coord.core.operations.slices import REPLY_BYTES_MAX, SLICE_NAMES
+from coord.core.state.dict_store import DictStore
 from tests.replica.clients.long_replies import fill, finish
 from tests.replica.served import Served, ServedClient
 

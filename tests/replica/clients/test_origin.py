@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.operations.batch import bundles_of, encode_entry
-from coord.replica.clients.origin import BYTES_MAX, OPERATIONS_MAX, Origin, OvertakenError
+from coord.core.operations.batch import bundles_of, encode_entry
+from coord.core.replica.clients.origin import BYTES_MAX, OPERATIONS_MAX, Origin, OvertakenError
 
 START = 5
 

@@ -5,11 +5,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.replica.clients import outbox
-from coord.replica.clients.connections import Connection
-from coord.replica.clients.outbox import FINISH_MS, NOWHERE, SlicedReplies
-from coord.state.permissions import OPEN_ACL
-from coord.wire.numbers import EventType
+from coord.base.wire.numbers import EventType
+from coord.core.replica.clients import outbox
+from coord.core.replica.clients.connections import Connection
+from coord.core.replica.clients.outbox import FINISH_MS, NOWHERE, SlicedReplies
+from coord.core.state.permissions import OPEN_ACL
 from tests.replica.clients.long_replies import long_reply
 
 TIMEOUT_MS = 3000

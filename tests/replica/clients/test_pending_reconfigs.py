@@ -1,11 +1,11 @@
 """When a client gets the reply to its reconfig, and when it is disconnected instead."""
 
-from coord.replica.clients.connections import InFlightRequest
-from coord.replica.clients.pending_reconfigs import PendingChanges
-from coord.replica.messages import ChangeReply, ChangeRequest
-from coord.wire.errors import ConnectionLoss
-from coord.wire.opcodes import OpCode
-from coord.wire.requests import ReconfigRequest
+from coord.base.wire.errors import ConnectionLoss
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.requests import ReconfigRequest
+from coord.core.replica.clients.connections import InFlightRequest
+from coord.core.replica.clients.pending_reconfigs import PendingChanges
+from coord.core.replica.messages import ChangeReply, ChangeRequest
 from tests.replica.ensemble import superuser
 
 FOURTH = "server.4=p4:1:1001:participant;c4:1"

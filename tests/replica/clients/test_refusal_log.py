@@ -4,9 +4,9 @@ from struct import pack
 
 import pytest
 
-from coord.replica.clients.refusal_log import LINES_MAX, SAID_AGAIN_MS, RefusalLog
-from coord.wire.frames import FRAME_BYTES_MAX
-from coord.wire.opcodes import OpCode
+from coord.base.wire.frames import FRAME_BYTES_MAX
+from coord.base.wire.opcodes import OpCode
+from coord.core.replica.clients.refusal_log import LINES_MAX, SAID_AGAIN_MS, RefusalLog
 from tests.replica.served import Served, ServedClient
 
 # ---------------------------------------------------------------------- what is refused, and logged

@@ -6,11 +6,11 @@ in its handshake. A client that resumes its session within a short grace period 
 
 import pytest
 
-from coord import jute
-from coord.replica.clients.release_on_crash import EXPIRED_IN_A_TICK, GRACE_MS
-from coord.wire.crash import OFFER, CrashVerdict
-from coord.wire.numbers import CreateFlag
-from coord.wire.records import ConnectRequest, ConnectResponse
+from coord.base import jute
+from coord.base.wire.crash import OFFER, CrashVerdict
+from coord.base.wire.numbers import CreateFlag
+from coord.base.wire.records import ConnectRequest, ConnectResponse
+from coord.core.replica.clients.release_on_crash import EXPIRED_IN_A_TICK, GRACE_MS
 from tests.replica.served import ServedClient, limited
 
 ENDS = b"here there"

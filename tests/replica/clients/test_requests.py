@@ -4,17 +4,17 @@ from struct import pack, unpack_from
 
 import pytest
 
-from coord import jute
-from coord.operations.login import Login
-from coord.operations.sessions import Internal, SessionRequest
-from coord.operations.slices import BUDGET
-from coord.replica.clients.connections import GREETING_MS
-from coord.replica.clients.outbox import NOWHERE
-from coord.replica.clients.requests import Clients
-from coord.state.permissions import SUPER
-from coord.wire.opcodes import OpCode
-from coord.wire.records import Id
-from coord.wire.requests import AuthRequest, CreateRequest, SaslReply, SaslRequest
+from coord.base import jute
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.records import Id
+from coord.base.wire.requests import AuthRequest, CreateRequest, SaslReply, SaslRequest
+from coord.core.operations.login import Login
+from coord.core.operations.sessions import Internal, SessionRequest
+from coord.core.operations.slices import BUDGET
+from coord.core.replica.clients.connections import GREETING_MS
+from coord.core.replica.clients.outbox import NOWHERE
+from coord.core.replica.clients.requests import Clients
+from coord.core.state.permissions import SUPER
 from tests.operations.server import grant
 from tests.replica.served import OPEN, Served, ServedClient, limited
 

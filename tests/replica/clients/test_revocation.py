@@ -6,13 +6,13 @@ be resumed, but keeps its ephemeral znodes until it expires.
 
 import pytest
 
-from coord.replica.clients import revocation
-from coord.replica.clients.connections import InFlightRequest
-from coord.state.passwords import digest_id
-from coord.wire import requests as r
-from coord.wire.errors import NoAuth
-from coord.wire.numbers import OpCode
-from coord.wire.records import Id
+from coord.base.wire import requests as r
+from coord.base.wire.errors import NoAuth
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.records import Id
+from coord.core.replica.clients import revocation
+from coord.core.replica.clients.connections import InFlightRequest
+from coord.core.state.passwords import digest_id
 from tests.operations.server import grant
 from tests.replica.company import TIMEOUT_MS, Company
 from tests.replica.ensemble import superuser

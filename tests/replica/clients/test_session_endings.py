@@ -9,14 +9,14 @@ from struct import unpack_from
 
 import pytest
 
-from coord.operations.batch import encode_entry
-from coord.operations.ephemeral_conflicts import LOOKED_UP, WATCHES_MAX
-from coord.operations.sessions import ExpireRequest, Internal, SessionRequest
-from coord.operations.slices import Budget
-from coord.state.undeleted_ephemerals import PARENTS_MAX
-from coord.wire import requests as r
-from coord.wire.multi import MultiOperation, MultiRequest
-from coord.wire.numbers import OpCode
+from coord.base.wire import requests as r
+from coord.base.wire.multi import MultiOperation, MultiRequest
+from coord.base.wire.numbers import OpCode
+from coord.core.operations.batch import encode_entry
+from coord.core.operations.ephemeral_conflicts import LOOKED_UP, WATCHES_MAX
+from coord.core.operations.sessions import ExpireRequest, Internal, SessionRequest
+from coord.core.operations.slices import Budget
+from coord.core.state.undeleted_ephemerals import PARENTS_MAX
 from tests.operations.shell import read
 from tests.replica.served import Served, ServedClient
 

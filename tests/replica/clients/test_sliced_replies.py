@@ -4,17 +4,17 @@ from struct import pack, unpack_from
 
 import pytest
 
-from coord import jute
-from coord.operations.slices import REPLY_BYTES_MAX, SLICE_NAMES, SLICE_PATHS, Slices
-from coord.replica.clients.back_pressure import SLICED_BYTES_MAX
-from coord.replica.clients.connections import OUTBOX_PAUSE_BYTES
-from coord.replica.clients.outbox import SLICED_MAX, UNDER_WAY_MAX
-from coord.state.dict_store import DictStore
-from coord.state.store import Listing
-from coord.wire import requests as r
-from coord.wire.multi import MultiOperation, MultiRequest
-from coord.wire.opcodes import OpCode
-from coord.wire.records import WatcherEvent
+from coord.base import jute
+from coord.base.wire import requests as r
+from coord.base.wire.multi import MultiOperation, MultiRequest
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.records import WatcherEvent
+from coord.core.operations.slices import REPLY_BYTES_MAX, SLICE_NAMES, SLICE_PATHS, Slices
+from coord.core.replica.clients.back_pressure import SLICED_BYTES_MAX
+from coord.core.replica.clients.connections import OUTBOX_PAUSE_BYTES
+from coord.core.replica.clients.outbox import SLICED_MAX, UNDER_WAY_MAX
+from coord.core.state.dict_store import DictStore
+from coord.core.state.store import Listing
 from tests.replica.clients.long_replies import MANY, children, fill, finish, grow
 from tests.replica.served import Served, ServedClient
 

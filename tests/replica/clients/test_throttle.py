@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.replica.clients.local_modes import OFF, UPGRADE
-from coord.replica.clients.throttle import CHECKS_PER_TICK, AbandonedSessions, Throttle
-from coord.replica.driver_interface import ClientLimits
+from coord.core.replica.clients.local_modes import OFF, UPGRADE
+from coord.core.replica.clients.throttle import CHECKS_PER_TICK, AbandonedSessions, Throttle
+from coord.core.replica.driver_interface import ClientLimits
 from tests.replica.served import Served, ServedClient, limited, resume_elsewhere
 
 KNOWN = 7

@@ -6,12 +6,12 @@ keeps its session, and which writes are not delayed.
 
 import pytest
 
-from coord.replica.clients.ungranted_writes import RESET_AFTER_MS
-from coord.wire import requests as r
-from coord.wire.errors import NoAuth
-from coord.wire.multi import MultiOperation, MultiRequest
-from coord.wire.numbers import OpCode
-from coord.wire.reservations import ReserveRequest
+from coord.base.wire import requests as r
+from coord.base.wire.errors import NoAuth
+from coord.base.wire.multi import MultiOperation, MultiRequest
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.reservations import ReserveRequest
+from coord.core.replica.clients.ungranted_writes import RESET_AFTER_MS
 from tests.operations.shell import user_change
 from tests.replica.company import TIMEOUT_MS, Company
 from tests.replica.served import OPEN

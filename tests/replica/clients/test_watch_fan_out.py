@@ -7,13 +7,13 @@ import random
 
 import pytest
 
-from coord.replica.clients.watch_fan_out import WATCHERS_MIN, FanOut
-from coord.state.permissions import OPEN_ACL
-from coord.state.watches import WatcherGroup
-from coord.wire import requests as r
-from coord.wire.frames import encode_notification
-from coord.wire.numbers import AddWatchMode, OpCode, WatcherType
-from coord.wire.records import Acl, Id
+from coord.base.wire import requests as r
+from coord.base.wire.frames import encode_notification
+from coord.base.wire.numbers import AddWatchMode, OpCode, WatcherType
+from coord.base.wire.records import Acl, Id
+from coord.core.replica.clients.watch_fan_out import WATCHERS_MIN, FanOut
+from coord.core.state.permissions import OPEN_ACL
+from coord.core.state.watches import WatcherGroup
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.served import OPEN, Served, ServedClient
 from tests.support import frames

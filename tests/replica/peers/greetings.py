@@ -2,9 +2,9 @@
 
 from types import SimpleNamespace
 
-from coord.consensus.messages import DiskProgress
-from coord.replica.messages import VERSION, Hello, decode
-from coord.state.genesis import FORMAT_LEVEL
+from coord.core.consensus.messages import DiskProgress
+from coord.core.replica.messages import VERSION, Hello, decode
+from coord.core.state.genesis import FORMAT_LEVEL
 
 HERE = DiskProgress(0x701, 0x701, 40)
 

@@ -5,21 +5,21 @@ from types import SimpleNamespace
 import attrs
 import pytest
 
-from coord.consensus.log import LogPosition
-from coord.replica.messages import TreeRequest, decode
-from coord.replica.peers.divergence import (
+from coord.core.consensus.log import LogPosition
+from coord.core.replica.messages import TreeRequest, decode
+from coord.core.replica.peers.divergence import (
     ASK_EVERY_MS,
     WAIT_MS,
     DivergenceCheck,
     Reload,
     StateDiffersError,
 )
-from coord.state.record import HEAD_AT, sealed
-from coord.state.store import SumCheck
-from coord.status.diagnosis import diagnose
-from coord.status.event_log import EventLog
-from coord.status.four_letter_words import NOT_SERVING, answer
-from coord.status.status import NO_TREE, RELOADED, Status
+from coord.core.state.record import HEAD_AT, sealed
+from coord.core.state.store import SumCheck
+from coord.core.status.diagnosis import diagnose
+from coord.core.status.event_log import EventLog
+from coord.core.status.four_letter_words import NOT_SERVING, answer
+from coord.core.status.status import NO_TREE, RELOADED, Status
 from tests.replica.served import ServedClient
 from tests.status.rows import reports, row_of
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.consensus.messages import PreVote
-from coord.replica.messages import encode
-from coord.wire.requests import ReconfigRequest
+from coord.base.wire.requests import ReconfigRequest
+from coord.core.consensus.messages import PreVote
+from coord.core.replica.messages import encode
 from tests.replica.ensemble import ServedEnsemble, superuser
 from tests.replica.peers.reconfiguring import asked
 

@@ -5,11 +5,11 @@ from types import SimpleNamespace
 import attrs
 import pytest
 
-from coord.consensus.effects import InstalledSnapshot
-from coord.consensus.log import LogPosition
-from coord.replica.messages import SnapshotAnswer, SnapshotChunk, SnapshotOffer, decode
-from coord.replica.peers import snapshot_transfers as module
-from coord.replica.peers.snapshot_transfers import GIVE_UP, TransferBrokenError, Transfers
+from coord.core.consensus.effects import InstalledSnapshot
+from coord.core.consensus.log import LogPosition
+from coord.core.replica.messages import SnapshotAnswer, SnapshotChunk, SnapshotOffer, decode
+from coord.core.replica.peers import snapshot_transfers as module
+from coord.core.replica.peers.snapshot_transfers import GIVE_UP, TransferBrokenError, Transfers
 from tests.operations.server import configuration
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.served import SETTINGS

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import pytest
 import trio
 
-from coord.replica.writes.write_path import PATIENCE_MS
+from coord.core.replica.writes.write_path import PATIENCE_MS
 from tests.replica.writes.looping_clients import LoopingClient, Story, locking, writing
 from tests.support.timed_ensemble import Conditions, VirtualEnsemble
 

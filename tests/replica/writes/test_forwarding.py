@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.replica.messages import Forward, encode
-from coord.replica.writes.forwarding import decode_forward, encode_forward
+from coord.core.replica.messages import Forward, encode
+from coord.core.replica.writes.forwarding import decode_forward, encode_forward
 
 FRAME = encode(Forward(b"bundle"))
 

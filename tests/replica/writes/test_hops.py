@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.wire.opcodes import OpCode
+from coord.base.wire.opcodes import OpCode
 from tests.support.frames import buffer, int32
 from tests.support.timed_ensemble import PATH, Conditions, VirtualClient, VirtualEnsemble, overwrite
 

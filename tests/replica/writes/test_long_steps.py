@@ -11,16 +11,16 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord import jute
-from coord.operations.slices import Budget
-from coord.replica.clients.back_pressure import TOUCHED_BYTES_MAX
-from coord.replica.clients.origin import Origin
-from coord.replica.driver_interface import ClientLimits
-from coord.replica.writes.long_steps import LAGGING_EVERY_MS, NOTICE_MS, LongSteps
-from coord.state.record import data_of
-from coord.wire import requests as r
-from coord.wire.numbers import CreateFlag, OpCode
-from coord.wire.reservations import Act, ChangeReservationRequest, ReserveRequest
+from coord.base import jute
+from coord.base.wire import requests as r
+from coord.base.wire.numbers import CreateFlag, OpCode
+from coord.base.wire.reservations import Act, ChangeReservationRequest, ReserveRequest
+from coord.core.operations.slices import Budget
+from coord.core.replica.clients.back_pressure import TOUCHED_BYTES_MAX
+from coord.core.replica.clients.origin import Origin
+from coord.core.replica.driver_interface import ClientLimits
+from coord.core.replica.writes.long_steps import LAGGING_EVERY_MS, NOTICE_MS, LongSteps
+from coord.core.state.record import data_of
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.served import OPEN, Served
 

@@ -2,12 +2,12 @@
 
 import attrs
 
-from coord.operations.machine import LONG_MULTI_PARTS_MAX, LONG_WRITE_BYTES
-from coord.state.genesis import LONG_WRITES_LEVEL
-from coord.wire import requests as r
-from coord.wire.errors import BadArguments
-from coord.wire.multi import MultiOperation, MultiRequest
-from coord.wire.numbers import OpCode
+from coord.base.wire import requests as r
+from coord.base.wire.errors import BadArguments
+from coord.base.wire.multi import MultiOperation, MultiRequest
+from coord.base.wire.numbers import OpCode
+from coord.core.operations.machine import LONG_MULTI_PARTS_MAX, LONG_WRITE_BYTES
+from coord.core.state.genesis import LONG_WRITES_LEVEL
 from tests.operations.server import SETTINGS, configuration
 from tests.replica.served import Served
 

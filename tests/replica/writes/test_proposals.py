@@ -5,10 +5,10 @@ A single bundle that exceeds the bound gets an entry of its own.
 
 import pytest
 
-from coord.operations.batch import bundles_of, encode_bundle
-from coord.replica.clients.origin import BYTES_MAX, OPERATIONS_MAX
-from coord.replica.writes import proposals
-from coord.replica.writes.proposals import ProposalQueue
+from coord.core.operations.batch import bundles_of, encode_bundle
+from coord.core.replica.clients.origin import BYTES_MAX, OPERATIONS_MAX
+from coord.core.replica.writes import proposals
+from coord.core.replica.writes.proposals import ProposalQueue
 
 START = 5
 

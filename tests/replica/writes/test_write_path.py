@@ -4,11 +4,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.operations.batch import encode_bundle
-from coord.operations.sessions import ExpireRequest, Internal
-from coord.replica.clients.origin import Origin
-from coord.replica.messages import BarrierRequest, Forward
-from coord.replica.writes.write_path import WritePath
+from coord.core.operations.batch import encode_bundle
+from coord.core.operations.sessions import ExpireRequest, Internal
+from coord.core.replica.clients.origin import Origin
+from coord.core.replica.messages import BarrierRequest, Forward
+from coord.core.replica.writes.write_path import WritePath
 
 
 class WritingFollower:

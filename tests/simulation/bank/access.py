@@ -2,10 +2,10 @@
 
 import pytest
 
-from coord.operations import machine, multi
-from coord.operations.grant_checks import check_read, check_write
-from coord.operations.sessions import ExpireRequest, Internal
-from coord.replica.clients.connections import Connection
+from coord.core.operations import machine, multi
+from coord.core.operations.grant_checks import check_read, check_write
+from coord.core.operations.sessions import ExpireRequest, Internal
+from coord.core.replica.clients.connections import Connection
 from tests.simulation.bank.sessions import a_late_handshake_silences_a_lagging_replica
 from tests.simulation.replica_process import ReplicaProcess
 

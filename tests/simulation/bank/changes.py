@@ -5,9 +5,9 @@ One of them, `elections_by_the_new_quorums`, has a scripted test instead.
 
 import pytest
 
-from coord.consensus import checks, configuration_log
-from coord.consensus.configuration_log import ConfigurationLog
-from coord.consensus.membership import Electorate, Membership
+from coord.core.consensus import checks, configuration_log
+from coord.core.consensus.configuration_log import ConfigurationLog
+from coord.core.consensus.membership import Electorate, Membership
 
 
 def no_joint_phase(patch: pytest.MonkeyPatch) -> None:

@@ -8,6 +8,8 @@ import pytest
 import trio
 
 from coord import client
+from coord.base.wire.crash import CrashVerdict
+from coord.base.wire.requests import ALL_OF_ZXID
 from coord.client._base.runtime.proofs import Proofs
 from coord.client._connection.release_on_crash import Lifeline, Lifelines
 from coord.client._locks.queue import acquiring
@@ -18,11 +20,9 @@ from coord.client._locks.queue.renewing import RenewedHold
 from coord.client._watches.changes import ChangeReader
 from coord.client._watches.mirror import Mirror
 from coord.client._znodes import exactly_once
-from coord.replica.clients import admission
-from coord.replica.clients.requests import Clients
-from coord.state.recent_changes import RecentChanges
-from coord.wire.crash import CrashVerdict
-from coord.wire.requests import ALL_OF_ZXID
+from coord.core.replica.clients import admission
+from coord.core.replica.clients.requests import Clients
+from coord.core.state.recent_changes import RecentChanges
 
 
 def a_lease_counts_from_the_reply(patch: pytest.MonkeyPatch) -> None:

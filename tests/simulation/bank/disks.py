@@ -9,13 +9,13 @@ from collections.abc import Callable
 import attrs
 import pytest
 
-from coord.consensus.effects import Effects, Persist
-from coord.consensus.epochs import owner_of
-from coord.consensus.journal import Journal
-from coord.consensus.log import HardState
-from coord.consensus.messages import Ack
-from coord.consensus.node import Node
-from coord.replica.rounds import Rounds
+from coord.core.consensus.effects import Effects, Persist
+from coord.core.consensus.epochs import owner_of
+from coord.core.consensus.journal import Journal
+from coord.core.consensus.log import HardState
+from coord.core.consensus.messages import Ack
+from coord.core.consensus.node import Node
+from coord.core.replica.rounds import Rounds
 from tests.simulation.checkpoints import SimulatedCheckpoints
 from tests.simulation.disk import ReplicaDisk
 from tests.simulation.logs import SimulatedLog

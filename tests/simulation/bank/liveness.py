@@ -3,13 +3,13 @@
 import pytest
 
 from coord.client._connection.server_choice import ServerList
-from coord.consensus.node import Node
-from coord.driver import draining
-from coord.replica import lag
-from coord.replica.clients import back_pressure
-from coord.replica.clients.leaderless import Leaderless
-from coord.replica.peers import links
-from coord.replica.session_reports import SessionTracker
+from coord.core.consensus.node import Node
+from coord.core.replica import lag
+from coord.core.replica.clients import back_pressure
+from coord.core.replica.clients.leaderless import Leaderless
+from coord.core.replica.peers import links
+from coord.core.replica.session_reports import SessionTracker
+from coord.server.driver import draining
 from tests.simulation.host import Host
 
 

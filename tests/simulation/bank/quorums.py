@@ -4,13 +4,13 @@ from collections.abc import Mapping
 
 import pytest
 
-from coord.consensus import checks
-from coord.consensus import node as node_module
-from coord.consensus.follower import FollowerRole
-from coord.consensus.leader import LeaderRole
-from coord.consensus.membership import Disk, Electorate, Membership
-from coord.consensus.messages import Promise
-from coord.consensus.replication import Progress
+from coord.core.consensus import checks
+from coord.core.consensus import node as node_module
+from coord.core.consensus.follower import FollowerRole
+from coord.core.consensus.leader import LeaderRole
+from coord.core.consensus.membership import Disk, Electorate, Membership
+from coord.core.consensus.messages import Promise
+from coord.core.consensus.replication import Progress
 
 
 def election_quorum_one_short(patch: pytest.MonkeyPatch) -> None:

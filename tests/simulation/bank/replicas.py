@@ -10,21 +10,21 @@ from struct import Struct, unpack_from
 import attrs
 import pytest
 
-from coord.consensus.effects import Effects
-from coord.consensus.log import EntryKind
-from coord.consensus.node import Node
-from coord.operations import batch, sessions
-from coord.operations.machine import StateMachine
-from coord.operations.sessions import Internal
-from coord.operations.table import APPLIES
-from coord.replica.clients import outbox as outbox_module
-from coord.replica.clients.admission import _refuse_as_expired
-from coord.replica.clients.connections import InFlightRequest
-from coord.replica.clients.replies import Replies
-from coord.replica.clients.session_endings import Endings
-from coord.replica.peers.links import RollbackDetector
-from coord.replica.session_expiry import SessionExpiry
-from coord.wire.numbers import EventType, OpCode, Permission
+from coord.base.wire.numbers import EventType, OpCode, Permission
+from coord.core.consensus.effects import Effects
+from coord.core.consensus.log import EntryKind
+from coord.core.consensus.node import Node
+from coord.core.operations import batch, sessions
+from coord.core.operations.machine import StateMachine
+from coord.core.operations.sessions import Internal
+from coord.core.operations.table import APPLIES
+from coord.core.replica.clients import outbox as outbox_module
+from coord.core.replica.clients.admission import _refuse_as_expired
+from coord.core.replica.clients.connections import InFlightRequest
+from coord.core.replica.clients.replies import Replies
+from coord.core.replica.clients.session_endings import Endings
+from coord.core.replica.peers.links import RollbackDetector
+from coord.core.replica.session_expiry import SessionExpiry
 from tests.simulation.pipe import ClientPipe
 from tests.simulation.replica_process import ReplicaProcess
 

@@ -1,7 +1,7 @@
 """Known bugs in the shortcut by which a leader confirms a `sync` without a round of heartbeats.
 
 If the leader and the member that asks together meet every election quorum, the request itself
-proves that no later leader existed (rule L10 of `coord.consensus.leader`).
+proves that no later leader existed (rule L10 of `coord.core.consensus.leader`).
 """
 
 from functools import partial
@@ -9,11 +9,11 @@ from functools import partial
 import attrs
 import pytest
 
-from coord.consensus import checks
-from coord.consensus.fast_path import FastPath
-from coord.consensus.leader import LeaderRole
-from coord.consensus.membership import Disk
-from coord.replica.clients.leases import ReadBarriers
+from coord.core.consensus import checks
+from coord.core.consensus.fast_path import FastPath
+from coord.core.consensus.leader import LeaderRole
+from coord.core.consensus.membership import Disk
+from coord.core.replica.clients.leases import ReadBarriers
 from tests.simulation.plan import Faults, Plan, draw_plan
 
 

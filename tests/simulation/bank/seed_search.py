@@ -9,12 +9,12 @@ from types import ModuleType
 import attrs
 import pytest
 
-from coord.consensus.invariants import BrokenInvariant
-from coord.consensus.replication import Progress
-from coord.operations.slices import BUDGET
-from coord.quorums import parse
-from coord.replica import rounds
-from coord.replica.clients.origin import OvertakenError
+from coord.core.consensus.invariants import BrokenInvariant
+from coord.core.consensus.replication import Progress
+from coord.core.operations.slices import BUDGET
+from coord.core.quorums import parse
+from coord.core.replica import rounds
+from coord.core.replica.clients.origin import OvertakenError
 from tests.simulation import crashing_holders, programs
 from tests.simulation.bank import (
     access,

@@ -5,8 +5,8 @@ from functools import partial
 import attrs
 import pytest
 
-from coord.replica.clients.requests import Clients
-from coord.replica.session_expiry import SessionExpiry
+from coord.core.replica.clients.requests import Clients
+from coord.core.replica.session_expiry import SessionExpiry
 from tests.simulation.plan import Faults, Plan, idle_crowd_plan
 
 

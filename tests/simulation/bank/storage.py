@@ -2,11 +2,11 @@
 
 import pytest
 
-from coord.storage import lmdb_environment as environment
-from coord.storage import write_ahead
-from coord.storage.lmdb_environment import LOG, Environment
-from coord.storage.log import DurableLog
-from coord.storage.snapshots import SnapshotWriter
+from coord.server.storage import lmdb_environment as environment
+from coord.server.storage import write_ahead
+from coord.server.storage.lmdb_environment import LOG, Environment
+from coord.server.storage.log import DurableLog
+from coord.server.storage.snapshots import SnapshotWriter
 
 
 def small_writes_are_not_flushed(patch: pytest.MonkeyPatch) -> None:

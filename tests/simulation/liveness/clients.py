@@ -9,10 +9,10 @@ import pytest
 import trio
 
 from coord import client
+from coord.base.wire.numbers import OpCode, UserAction
 from coord.client._connection import near_servers
 from coord.client._connection.distances import Distances
 from coord.client.testing.connections import ClientStream
-from coord.wire.numbers import OpCode, UserAction
 from tests.simulation.access import change_of, credential_of
 from tests.simulation.administrator import CREDENTIAL
 from tests.simulation.flavours import SECOND

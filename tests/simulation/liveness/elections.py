@@ -5,7 +5,7 @@ Hand-overs are exempt, and so are elections in a period that the run has excused
 
 from functools import partial
 
-from coord.consensus.epochs import owner_of
+from coord.core.consensus.epochs import owner_of
 from tests.simulation.clock import MS
 from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import require

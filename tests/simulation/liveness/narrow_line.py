@@ -14,8 +14,8 @@ of one that lags.
 
 import trio
 
-from coord.admin_requests import alter
-from coord.wire.requests import ReconfigRequest
+from coord.base.wire.requests import ReconfigRequest
+from coord.programs.admin_requests import alter
 from tests.simulation.invariants import require
 from tests.simulation.liveness.clients import PROGRAM, SUPER_USER, ClientMachine
 from tests.simulation.liveness.faults import SETTLE_S, FaultInjector

@@ -33,8 +33,8 @@ from enum import Enum
 
 import attrs
 
-from coord.config import Config
-from coord.consensus.settings import Limits
+from coord.core.consensus.settings import Limits
+from coord.server.config import Config
 from tests.simulation.liveness.limits import Limit
 from tests.simulation.plan import Faults, Plan
 

@@ -52,9 +52,9 @@ from contextlib import contextmanager
 import pytest
 import trio
 
+from coord.base.wire.requests import IntroduceRequest
 from coord.client._session import introduction
 from coord.client.testing.chance import decided_by
-from coord.wire.requests import IntroduceRequest
 from tests.simulation.library import first_in
 from tests.simulation.liveness.clients import (
     client_log_in,

@@ -6,18 +6,18 @@ from types import SimpleNamespace
 
 import trio
 
-from coord.driver import lifecycle
-from coord.driver.net.mesh import Mesh
-from coord.driver.net.poller import Poller
-from coord.driver.net.readiness import READ, WRITE
-from coord.driver.net.sockets import ATTEMPT_EVERY_S, DIAL_TIMEOUT_S
-from coord.driver.net.tls import HandshakeError, MuteError, timeout_text
-from coord.replica.clients.lag_refusals import FAR_BEHIND
-from coord.status.event_log import Line
-from coord.status.four_letter_words import _isro
-from coord.status.status import _mode
-from coord.virtual.process import ConnectionEnd
-from coord.wire.address import Address
+from coord.base.wire.address import Address
+from coord.core.replica.clients.lag_refusals import FAR_BEHIND
+from coord.core.status.event_log import Line
+from coord.core.status.four_letter_words import _isro
+from coord.core.status.status import _mode
+from coord.core.virtual.process import ConnectionEnd
+from coord.server.driver import lifecycle
+from coord.server.driver.net.mesh import Mesh
+from coord.server.driver.net.poller import Poller
+from coord.server.driver.net.readiness import READ, WRITE
+from coord.server.driver.net.sockets import ATTEMPT_EVERY_S, DIAL_TIMEOUT_S
+from coord.server.driver.net.tls import HandshakeError, MuteError, timeout_text
 from tests.simulation.replica_process import ReplicaProcess
 from tests.simulation.tcp import CLIENT_HELLO_BYTES, SERVER_HELLO_BYTES, Socket, TcpNetwork
 

@@ -9,8 +9,8 @@ import pytest
 import trio
 
 from coord import client
-from coord.replica.peers.placement import trickle
-from coord.replica.peers.placement.leader_choice import Advantage, Successor
+from coord.core.replica.peers.placement import trickle
+from coord.core.replica.peers.placement.leader_choice import Advantage, Successor
 from tests.simulation.clock import MS
 from tests.simulation.flavours import SECOND
 from tests.simulation.invariant_table import exercised

@@ -4,7 +4,7 @@ import random
 
 import trio
 
-from coord.consensus.log import EntryKind, LogEntry
+from coord.core.consensus.log import EntryKind, LogEntry
 from tests.simulation.clock import MS
 from tests.simulation.flavours import TimelineClock
 from tests.simulation.invariants import require

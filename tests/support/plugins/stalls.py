@@ -15,7 +15,7 @@ import pytest
 import trio
 from trio._core import _run
 
-from coord.host.clock import monotonic
+from coord.base.host.clock import monotonic
 
 STEP_S = 0.05
 """Trio's longest sleep in a test without real servers.

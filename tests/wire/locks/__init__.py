@@ -1,1 +1,1 @@
-"""Tests of `coord.wire.locks`: how holders and waiters are recognised from a lock's znodes."""
+"""Tests of `coord.base.wire.locks`: how holders and waiters are recognised from a lock's znodes."""

@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.wire.locks.holders import holder_count
-from coord.wire.locks.names import Contender, sort_names
+from coord.base.wire.locks.holders import holder_count
+from coord.base.wire.locks.names import Contender, sort_names
 
 
 @pytest.mark.parametrize(

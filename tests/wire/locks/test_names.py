@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.wire.locks.names import contender_named
+from coord.base.wire.locks.names import contender_named
 
 
 @pytest.mark.parametrize(

@@ -2,15 +2,15 @@
 
 import pytest
 
-from coord.client._locks.queue.layouts import SEMAPHORES
-from coord.wire.locks.fetched import Fetched
-from coord.wire.locks.semaphores import (
+from coord.base.wire.locks.fetched import Fetched
+from coord.base.wire.locks.semaphores import (
     PERMITS,
     SemaphorePlace,
     limit_in,
     recipe_path,
     semaphores_at,
 )
+from coord.client._locks.queue.layouts import SEMAPHORES
 
 
 def listed(tree):

@@ -6,12 +6,12 @@ The workers of a group (`zk.run_shards`) divide its shards among themselves, wit
 import pytest
 import trio
 
+from coord.base.wire.locks.shard_groups import shards_in
 from coord.cli.holders.breaking import blockers, evict
 from coord.cli.holders.survey import Survey
 from coord.cli.locks.report import LockReport
 from coord.cli.shell.output import Output
 from coord.client import Acl, Id, Permission, Shard, testing
-from coord.wire.locks.shard_groups import shards_in
 from tests.console.visitors import Visitor, console
 
 
@@ -74,7 +74,7 @@ async def test_a_group_without_workers_is_shown_to_those_who_may_read_it(servers
 async def test_the_console_calls_no_shard_unowned_after_a_count_that_was_cut_off(
     servers, monkeypatch
 ):
-    monkeypatch.setattr("coord.console.scans.SCANNED_MAX", 3)
+    monkeypatch.setattr("coord.core.console.scans.SCANNED_MAX", 3)
     async with servers.connect() as zk, servers.connect() as other, trio.open_nursery() as nursery:
         for each in (zk, other):
             nursery.start_soon(each.run_shards, "/g", 8, Shard.wait_stopping)

@@ -8,10 +8,10 @@ import json
 import pytest
 import trio
 
+from coord.base.wire.locks.strays import SHIELD
 from coord.cli.holders.breaking import blockers, evict
 from coord.cli.holders.survey import Survey
 from coord.client import Acl, Id, NoAuth, Permission, testing
-from coord.wire.locks.strays import SHIELD
 from tests.console.visitors import Visitor, console
 from tests.support.reservations import first_and_waiting
 

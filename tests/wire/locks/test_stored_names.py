@@ -2,9 +2,9 @@
 
 import pytest
 
+from coord.base.wire.locks.names import sort_names
+from coord.base.wire.locks.stored_names import contender
 from coord.client._locks.queue.layouts import ELECTIONS, LOCKS, SHARED
-from coord.wire.locks.names import sort_names
-from coord.wire.locks.stored_names import contender
 
 HEX = "0" * 32
 UUID = "00000000-0000-0000-0000-000000000000"

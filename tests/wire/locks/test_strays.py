@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.wire.locks.names import LOCK_SIGN
-from coord.wire.locks.strays import failed_among
+from coord.base.wire.locks.names import LOCK_SIGN
+from coord.base.wire.locks.strays import failed_among
 
 GO = f"_c_{'f' * 32}-lock-0000000003"
 UUID4 = "0123456789ab4def8123456789abcdef"

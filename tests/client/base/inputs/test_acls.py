@@ -8,11 +8,11 @@ import pickle
 import pytest
 
 from coord import client
+from coord.base.wire.connection import ClientConnection
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.requests import CreateRequest, CreateTtlRequest
 from coord.client import Acl, ClientConfig, ClientConfigError, Id, Permission, testing
 from coord.client._requests.calls import MANY_LEVELS
-from coord.wire.connection import ClientConnection
-from coord.wire.numbers import OpCode
-from coord.wire.requests import CreateRequest, CreateTtlRequest
 from tests.client.conftest import layouts
 
 HERS = (Acl(Permission.ALL, Id("auth", "")), Acl(Permission.READ, Id("world", "anyone")))

@@ -15,19 +15,19 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA384
 from cryptography.hazmat.primitives.kdf.hkdf import HKDFExpand
 
-from coord import jute
+from coord.base import jute
+from coord.base.wire.frames import encode_frame, encode_notification, encode_reply
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.records import ConnectResponse
+from coord.base.wire.requests import SetDataRequest
 from coord.client import ClientConfig, Tls
 from coord.client._base.runtime.tls_stream import TlsStream
 from coord.client._connection.connection import SessionConnection, attach
 from coord.client._connection.pipeline import Pending
-from coord.config.credentials import contexts
-from coord.driver.net.buffers import receive, send_buffer_of
-from coord.driver.net.tls import HANDSHAKE_S, shake_hands
-from coord.driver.net.tls_socket import TlsSocket
-from coord.wire.frames import encode_frame, encode_notification, encode_reply
-from coord.wire.numbers import OpCode
-from coord.wire.records import ConnectResponse
-from coord.wire.requests import SetDataRequest
+from coord.server.config.credentials import contexts
+from coord.server.driver.net.buffers import receive, send_buffer_of
+from coord.server.driver.net.tls import HANDSHAKE_S, shake_hands
+from coord.server.driver.net.tls_socket import TlsSocket
 from tests.client.support.waiting import until_quiet
 from tests.support.certificates import Authority
 

@@ -9,9 +9,9 @@ import pytest
 import trio
 
 from coord import client
+from coord.base.wire.locks.names import number_of
+from coord.base.wire.numbers import OpCode
 from coord.client import testing
-from coord.wire.locks.names import number_of
-from coord.wire.numbers import OpCode
 from tests.client.locks.occupancy import Occupancy
 from tests.client.recipes.attempts import KAZOOS
 from tests.client.support.exclusive_recipes import OURS

@@ -2,7 +2,19 @@
 
 import pytest
 
-from coord import client, jute
+from coord import client
+from coord.base import jute
+from coord.base.wire.connection import Reply
+from coord.base.wire.multi import MultiOperation, MultiReply, MultiRequest, MultiResult
+from coord.base.wire.numbers import CreateFlag, OpCode
+from coord.base.wire.records import StatRecord
+from coord.base.wire.requests import (
+    Create2Reply,
+    CreateReply,
+    CreateRequest,
+    ErrorReply,
+    GetChildren2Reply,
+)
 from coord.client._locks.queue.contender_requests import (
     Creates,
     created,
@@ -10,17 +22,6 @@ from coord.client._locks.queue.contender_requests import (
     read_children,
 )
 from coord.client._znodes import multi
-from coord.wire.connection import Reply
-from coord.wire.multi import MultiOperation, MultiReply, MultiRequest, MultiResult
-from coord.wire.numbers import CreateFlag, OpCode
-from coord.wire.records import StatRecord
-from coord.wire.requests import (
-    Create2Reply,
-    CreateReply,
-    CreateRequest,
-    ErrorReply,
-    GetChildren2Reply,
-)
 
 PATHS = ["/größe/a-", "/größe/a__lock__", "/größe/a-lock-"]
 MADE = [f"{path}{number:010}" for number, path in enumerate(PATHS)]

@@ -11,10 +11,10 @@ import attrs
 import pytest
 import trio
 
+from coord.base.wire.numbers import OpCode
 from coord.client import Acl, Id, NoAuth, Permission, testing
 from coord.client._locks.queue.reserving import Granted, Reservations
-from coord.state.genesis import WITHDRAWAL_LEVEL
-from coord.wire.numbers import OpCode
+from coord.core.state.genesis import WITHDRAWAL_LEVEL
 from tests.support.reservations import stay_at_level
 
 

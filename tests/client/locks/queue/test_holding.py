@@ -17,10 +17,10 @@ import trio
 import trio.testing
 
 from coord import client
+from coord.base.wire.numbers import OpCode
 from coord.client._locks.queue.janitor import PATIENCE_SECONDS
 from coord.client._process.exit_and_fork import ProcessClients
 from coord.client._requests.waiting import LATE_SECONDS, with_wait_limit
-from coord.wire.numbers import OpCode
 from tests.client.locks.holds import KINDS, PROVED, Take, held_once, zk
 from tests.client.recipes.attempts import OURS
 from tests.client.support.cancelling import CancelAt, leaving_soon, left_by_holds

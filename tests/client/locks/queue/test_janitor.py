@@ -9,8 +9,8 @@ import trio
 import trio.testing
 
 from coord import client
+from coord.base.wire.numbers import OpCode
 from coord.client._locks.queue.own_znodes import OwnZnode
-from coord.wire.numbers import OpCode
 from tests.client.support.waiting import contenders, is_waited_for, leave, until_quiet
 
 

@@ -9,8 +9,8 @@ import pytest
 import trio
 
 from coord import client
+from coord.base.wire.numbers import OpCode
 from coord.client._locks.queue import kazoo_lease
-from coord.wire.numbers import OpCode
 from tests.client.support.waiting import is_taken
 
 TERM = 10.0

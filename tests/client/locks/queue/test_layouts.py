@@ -4,9 +4,9 @@ from uuid import UUID
 
 import pytest
 
+from coord.base.wire.locks.names import Contender, contender_named, sort_names
 from coord.client._base.znodes import new_marker
 from coord.client._locks.queue.layouts import ELECTIONS, LOCKS, SHARED
-from coord.wire.locks.names import Contender, contender_named, sort_names
 from tests.client.locks.holds import CONTENDING
 
 

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.wire.numbers import OpCode
+from coord.base.wire.numbers import OpCode
 from tests.client.locks.crowds import distant_clients
 from tests.client.support.waiting import contenders, enter
 

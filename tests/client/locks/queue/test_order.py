@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.wire.numbers import OpCode, WatcherType
+from coord.base.wire.numbers import OpCode, WatcherType
 from tests.client.conftest import at_real_servers, layouts
 from tests.client.locks.occupancy import Occupancy
 from tests.client.support.waiting import contenders, is_taken, is_waited_for, until_quiet

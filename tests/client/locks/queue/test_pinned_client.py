@@ -7,8 +7,8 @@ import trio
 import trio.testing
 
 from coord import client
-from coord.wire.numbers import OpCode
-from coord.wire.requests import RemoveWatchesRequest
+from coord.base.wire.numbers import OpCode
+from coord.base.wire.requests import RemoveWatchesRequest
 from tests.client.locks.holds import KINDS, held_once, zk
 
 __all__ = ["zk"]

@@ -3,10 +3,10 @@
 import pytest
 import trio
 
+from coord.base.wire.locks.holders import GRANT_POLL_SECONDS
+from coord.base.wire.reservations import Act
 from coord.client import testing
 from coord.client._locks.queue.queue_head import head_holds
-from coord.wire.locks.holders import GRANT_POLL_SECONDS
-from coord.wire.reservations import Act
 from tests.support.reservations import (
     HOUR_MS,
     first_and_waiting,

@@ -5,10 +5,10 @@ from functools import partial
 import pytest
 import trio
 
+from coord.base.wire.numbers import OpCode
 from coord.client import LockLost
 from coord.client._locks.queue import queue_view
 from coord.client._requests.steps import Run
-from coord.wire.numbers import OpCode
 from tests.client.locks.crowds import distant_clients
 from tests.client.recipes.attempts import KAZOOS
 from tests.client.support.fake import FakeConnection

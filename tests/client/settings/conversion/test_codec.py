@@ -17,8 +17,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coord import client
+from coord.base.wire.numbers import OpCode
 from coord.client._settings.conversion.codec import readable
-from coord.wire.numbers import OpCode
 from tests.client.support.sample_service import Service, more
 from tests.client.support.waiting import until_quiet
 

@@ -5,7 +5,7 @@ import sys
 import pytest
 
 from coord import client
-from coord.lazy import LazyModule
+from coord.base.lazy import LazyModule
 from tests.client.support.sample_settings import Limits
 
 LAUGHS = "a0: &a0 [x]\n" + "".join(f"a{n + 1}: &a{n + 1} [*a{n}, *a{n}]\n" for n in range(60))

@@ -2,8 +2,8 @@
 
 from itertools import permutations
 
-from coord.wire.opcodes import OpCode
-from coord.wire.requests import AlterRequest, ReconfigRequest
+from coord.base.wire.opcodes import OpCode
+from coord.base.wire.requests import AlterRequest, ReconfigRequest
 from tests.replica.ensemble import ServedEnsemble, superuser
 
 REGIONS = {"AB": 20, "AC": 40, "BC": 50}

@@ -5,8 +5,8 @@ import random
 
 import pytest
 
-from coord.quorums import parse
-from coord.replica.peers.placement.leader_choice import (
+from coord.core.quorums import parse
+from coord.core.replica.peers.placement.leader_choice import (
     can_risk_election,
     commit_times,
     successors,

@@ -4,11 +4,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord import jute
-from coord.consensus.settings import Limits
-from coord.replica.peers.placement.quiet_probes import QuietProbes
-from coord.state.genesis import SITES_LEVEL
-from coord.wire.records import ConnectRequest
+from coord.base import jute
+from coord.base.wire.records import ConnectRequest
+from coord.core.consensus.settings import Limits
+from coord.core.replica.peers.placement.quiet_probes import QuietProbes
+from coord.core.state.genesis import SITES_LEVEL
 from tests.replica.ensemble import ServedEnsemble, WakingClient
 from tests.replica.peers.placement.sites import TWO_SITES, Sites
 

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from coord.replica.peers.placement.loss_evidence import RECENT_MS, Finding, LossEvidence
+from coord.core.replica.peers.placement.loss_evidence import RECENT_MS, Finding, LossEvidence
 
 
 def surveyed():

@@ -7,7 +7,7 @@ leader stays if, for example, it is pinned, `leader_by_links` is off, or all lin
 import attrs
 import pytest
 
-from coord.replica.messages import Probe, ProbeReply, decode, encode
+from coord.core.replica.messages import Probe, ProbeReply, decode, encode
 from tests.replica.peers.placement.sites import TWO_SITES, Sites
 
 pytestmark = pytest.mark.costly

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from coord.replica.peers.placement.packet_loss import SCORE_MAX, Loss, LossMeter
+from coord.core.replica.peers.placement.packet_loss import SCORE_MAX, Loss, LossMeter
 
 
 def share_of_time_lossy(loss, packets_per_reading):

@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from coord.driver.net import peer_links
+from coord.server.driver.net import peer_links
 from tests.simulation import tcp
 from tests.simulation.clock import MS
 from tests.simulation.liveness.story import Story

@@ -2,10 +2,10 @@
 
 import pytest
 
-from coord.replica.messages import ProbeReply
-from coord.replica.peers.links import Link, Links
-from coord.replica.peers.placement.quiet_probes import QuietProbes
-from coord.replica.peers.placement.round_trips import RETRANSMISSION_MS
+from coord.core.replica.messages import ProbeReply
+from coord.core.replica.peers.links import Link, Links
+from coord.core.replica.peers.placement.quiet_probes import QuietProbes
+from coord.core.replica.peers.placement.round_trips import RETRANSMISSION_MS
 from tests.replica.peers.greetings import FakeTransport, known
 
 PEER = 2

@@ -1,5 +1,0 @@
-"""A replica's configuration: its keys, `zoo.cfg`, TLS credentials and SASL users."""
-
-from coord.config.config import Config, ConfigError, ReplicaConfig, load, structure
-
-__all__ = ["Config", "ConfigError", "ReplicaConfig", "load", "structure"]

@@ -1,0 +1,1 @@
+"""What a replica decides. Nothing here has I/O, a clock or chance."""

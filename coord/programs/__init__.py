@@ -1,0 +1,1 @@
+"""What runs beside an ensemble, as its client. `cli` gives each one a command."""
