@@ -1,20 +1,17 @@
-"""The simulator page in a real browser: as a static site, and in a replica's console."""
+"""The simulator page in a real browser."""
 
 import json
 import re
-import subprocess
-import sys
 from functools import partial
 from urllib.parse import urlencode
 
 import pytest
 
 from coord.core.console.simulator.stories import STORIES
-from coord.core.console.site import VERSION, installed_pyodide
 from tests.console.simulator.films import film_of
 from tests.ensemble.operating.admin_ports import AdminEnsemble
 from tests.support.browser import CHROMIUM, SCREENS, chromium
-from tests.support.processes import PATIENCE_S, wait_for
+from tests.support.processes import wait_for
 
 pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="chromium is not installed")
 MOMENT = (
@@ -22,14 +19,6 @@ MOMENT = (
     " + document.querySelector('.diary').innerText"
 )
 FETCHED = "performance.getEntriesByType('resource').map((each) => each.name)"
-REPORTER = f"""const channel = new BroadcastChannel("test");
-channel.onmessage = () => channel.postMessage({FETCHED});"""
-"""JavaScript appended to the web worker to report its requests, which the page cannot see."""
-FETCHED_BY_THE_WORKER = """new Promise((resolve) => {
-    const channel = new BroadcastChannel("test");
-    channel.onmessage = ({ data }) => resolve(data);
-    channel.postMessage("");
-})"""
 OVERLAPS = """(async () => {
     const { draw } = await import("./simulator.js");
     const root = document.querySelector(".simulator"), found = [];
@@ -62,36 +51,24 @@ def tab(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory):
-    """Write the simulator's static site, serve it below a sub-path, and yield its URL."""
-    if installed_pyodide() is None:
-        pytest.skip(f"pyodide is not installed: npm install pyodide@{VERSION}")
-    top = tmp_path_factory.mktemp("www")
-    write = [sys.executable, "-m", "coord.core.console.site", top / "a b" / "demo"]
-    subprocess.run(write, check=True, capture_output=True, timeout=PATIENCE_S)
-    with (top / "a b/demo/site-worker.js").open("a") as worker:
-        worker.write(REPORTER)
-    serve = [sys.executable, "-u", "-m", "http.server", "-b", "127.0.0.1", "-d", top, "0"]
-    with subprocess.Popen(serve, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as server:
-        try:
-            port = int(re.search(rb"port (\d+)", server.stdout.readline())[1])
-            yield f"http://127.0.0.1:{port}/a%20b/demo/"
-        finally:
-            server.terminate()
+    """Yield the URL of a replica's console."""
+    with AdminEnsemble(tmp_path_factory.mktemp("replica"), 1) as ensemble:
+        yield f"http://127.0.0.1:{ensemble.spare_ports[1]}/console"
 
 
 def load(tab, url):
     tab.open(url)
-    wait_for(lambda: tab.texts(".clock, [role=alert]"), "Python has started")
+    wait_for(lambda: tab.texts(".clock, [role=alert]"), "the run is recorded")
 
 
 @pytest.fixture
 def page(tab, site):
-    """A browser tab with the simulator site. Tests share it, as Pyodide takes seconds to start."""
-    if not tab.run("location.href").startswith(site):
-        load(tab, site)
+    """A browser tab with the simulator."""
+    load(tab, f"{site}#simulator")
     tab.use("desktop", "light")
     yield tab
     assert tab.errors == []
+    tab.leave()
 
 
 def follow(tab, **query):
@@ -117,9 +94,7 @@ def test_an_election_under_flexible_quorums_and_a_link_to_its_moment(page, site)
     link, moment = page.run("document.querySelector('.shared').value"), page.run(MOMENT)
     page.check_layout("simulator-own")
     assert f"kill{old}" in link
-    fetched = page.run(FETCHED) + page.run(FETCHED_BY_THE_WORKER)
-    assert f"{site}pyodide/pyodide.asm.wasm" in fetched
-    assert [url for url in fetched if not url.startswith(site)] == []
+    assert [url for url in page.run(FETCHED) if not url.startswith(site)] == []
 
     load(page, link)
     assert page.run(MOMENT) == moment
@@ -135,7 +110,7 @@ def is_at_or_skips_to(page, stop):
 
 
 @pytest.mark.parametrize("name", STORIES)
-def test_a_story_stops_and_explains_as_it_does_on_a_replica(page, name):
+def test_a_story_stops_and_explains(page, name):
     page.click(STORIES[name].title)
     for number, stop in enumerate(film_of(story=name)["stops"]):
         if number:

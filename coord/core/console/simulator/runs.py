@@ -1,7 +1,7 @@
 """Runs the simulation that a URL's query describes, and returns its recording to the page.
 
 Nothing is kept between requests. Each one runs its scenario from time 0, so equal URLs give equal
-runs, on a replica and in a browser. The limits below bound the work of one request.
+runs, on every replica. The limits below bound the work of one request.
 """
 
 import re

@@ -1,4 +1,4 @@
-// Plays the recording of a simulated run. Python makes the recording: on a replica, or in a worker.
+// Plays the recording of a simulated run. The replica makes the recording.
 //
 // A scenario is a story, or voters, quorums, a seed and the user's acts. A link is a scenario and a
 // time. An act makes a new scenario, whose run is the same up to that act.
@@ -22,7 +22,6 @@ const BUSY = 503; // other runs have their turn
 const COLUMNS = 8;
 const SENTENCES = 8;
 
-let record = (query) => ask("simulator", query, 60000);
 let root, scenario, film;
 let clock = 0;
 let speed = 1;
@@ -36,9 +35,6 @@ let asked = 0;
 let isAsking = false;
 let frame = 0;
 let drawnAt = 0;
-
-// Get recordings from this function, not from a replica.
-export const recordWith = (source) => { record = source; };
 
 export async function draw(main, rest) {
   root = main;
@@ -70,7 +66,7 @@ async function load(wanted, until) {
   const mine = ++asked;
   isAsking = true;
   let answer;
-  do answer = await record({ ...wanted, until }).catch((cause) => ({ error: cause.message, cause }));
+  do answer = await ask("simulator", { ...wanted, until }, 60000).catch((cause) => ({ error: cause.message, cause }));
   while (answer.cause?.status === BUSY && mine === asked && root.isConnected); // the replica has let it wait already
   if (mine !== asked) return null;
   isAsking = false;
