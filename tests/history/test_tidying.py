@@ -272,7 +272,7 @@ def test_recursive_forget_skips_znodes_on_which_the_user_lacks_admin_permission(
     assert own.values("/") == {"hers", "fruit"}
 
 
-def test_a_forgotten_version_appears_unreadable_instead_of_empty_to_older_clients(own):
+def test_an_answer_closes_the_past_up_to_a_forgotten_version_and_shows_no_empty_one(own):
     own.run("create /db secret")
     zxid = own.run("set /db harmless")
     own.forget("/db")

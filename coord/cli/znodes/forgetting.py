@@ -143,11 +143,6 @@ def _report_older(outcome: _Outcome) -> None:
             "the history that coord 0.4 recorded before the upgrade may have contained this path,"
             " so it was dropped for all paths"
         )
-    elif any("older_dropped_zxid" not in each for each in finished):
-        warn(
-            "a replica runs coord 0.5: if it still had a history that coord 0.4 recorded before the"
-            " upgrade, that history was dropped for all paths"
-        )
     elif outcome.silent or len(finished) < len(outcome.answers):
         show(OLDER)
 

@@ -236,9 +236,8 @@ def answer(query: Query, look_up: Callable[[list[str]], Live]) -> Any:
             "error": query.why_behind
             or f"the replica cannot read its history, so check that folder and its disk: {error}"
         }
-    # An older client would mistake an erased value for an empty value, and a revert would write
-    # that back. So erased versions use keys that older clients ignore, and `closed_zxid` makes
-    # those clients treat them as unreadable.
+    # Erased versions have keys of their own, so that none passes for an empty value. `merged` takes
+    # nothing up to `closed_zxid` from another replica, which may not have erased its copy yet.
     events = [attrs.asdict(each) for each in past.events]
     closed = past.closed_zxid
     for each in events:
@@ -269,8 +268,7 @@ def decoded(text: bytes, path: str, own: Callable[[str], str]) -> ZnodeHistory:
     events = [
         _gap(each, own) if "reason" in each else _change(each, own) for each in fields["events"]
     ]
-    closed = fields.get("unreadable_zxid", fields["closed_zxid"])
-    return ZnodeHistory(path, events, _version(fields["latest"]), closed)
+    return ZnodeHistory(path, events, _version(fields["latest"]), fields["unreadable_zxid"])
 
 
 def _gap(fields: dict[str, Any], own: Callable[[str], str]) -> Gap:
