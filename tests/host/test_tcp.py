@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.base.host.tcp import ends_of, may_be_queued, packets_of
+from coord.base.host.tcp import ends_of, packets_of
 from coord.server.driver.net.sockets import NOT_SENT_BYTES, limit_silence, limit_unsent
 from tests.support.systems.stubs import LIKE
 
@@ -81,13 +81,3 @@ def test_the_packets_of_a_connection_are_counted_until_it_is_closed():
         assert sent - lost >= 7
         assert 0 <= lost < 7
     assert packets_of(client) is None
-
-
-@pytest.mark.skipif(sys.platform != "linux" or LIKE in os.environ, reason="only Linux tells")
-def test_a_new_connection_shows_no_queue_and_a_closed_one_is_unknown():
-    with (
-        socket.create_server(("127.0.0.1", 0)) as listener,
-        socket.create_connection(listener.getsockname()) as client,
-    ):
-        assert not may_be_queued(client)  # its only round trip is also its shortest
-    assert may_be_queued(client)

@@ -40,7 +40,6 @@ MAY_DIFFER = {
     "Lag.<number>": "times and indexes",
     "WritePace.<number>": "times and counters",
     "Link.arriving_ms": "a time",
-    "Link.last_arriving_bytes": "it counts only shortly after `arriving_ms`",
     "WritePath.<number>": "a time",
     "LeaderPlacement.<number>*4": "three times and an index",
     "configuration": "it has the index of its entry",

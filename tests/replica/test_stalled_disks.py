@@ -5,7 +5,6 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from coord.core.consensus.settings import Limits
-from coord.core.replica.messages import Padding, TrialRequest
 from coord.core.status.admin_pages import page
 from coord.core.status.status import ServerFacts, Status
 from tests.replica.ensemble import ServedEnsemble
@@ -123,27 +122,6 @@ def test_a_leader_that_closes_a_window_stays_while_all_disks_stall():
         assert client.xids() == []
     assert all_serve_for(ensemble, 1000)
     assert client.xids() == [xid]
-
-
-@pytest.mark.parametrize(
-    ("message", "answer"),
-    [(TrialRequest(1, 1000, 1000), "Padding"), (Padding(1, b""), "PaddingReply")],
-    ids=["successor", "voter"],
-)
-def test_a_voter_takes_no_part_in_a_trial_of_links_while_its_disk_stalls(message, answer):
-    ensemble = ServedEnsemble.led(3)
-    voter = ensemble.followers[0]
-
-    def takes_part():
-        ensemble.run(1500)
-        ensemble[ensemble.leader].replica._tell(voter, message)
-        ensemble.run(500)
-        return ensemble.network.sent[answer] > 0
-
-    with ensemble.stuck_disk(voter):
-        ensemble.commit()
-        assert not takes_part()
-    assert takes_part()
 
 
 @pytest.mark.parametrize(("disk_hangs", "ready"), [(False, 200), (True, 503)])

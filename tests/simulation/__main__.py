@@ -103,7 +103,7 @@ PARTS = {
     "timeouts": ImpatientRun,
     "liveness": LivenessRun,
 }
-ON_SLOW_LINKS = {"Piece", "Padding", "PaddingReply", "TrialRequest", "TrialReply"}
+ON_SLOW_LINKS = {"Piece"}
 """Messages that `protocol` runs need not send, because their links have no bandwidth limit."""
 EXPECTED = {
     "protocol": (

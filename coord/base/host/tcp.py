@@ -19,8 +19,6 @@ _PACKETS: Final = struct.Struct("=100xI52xI56xI")
 """`tcpi_total_retrans`, `tcpi_data_segs_out` and `tcpi_dsack_dups`; the last since Linux 4.19."""
 _SENDING: Final = struct.Struct("=16xI48xI8xI60xI")
 """`tcpi_snd_mss`, `tcpi_rtt`, `tcpi_snd_cwnd` and `tcpi_notsent_bytes`; since Linux 4.6."""
-_ROUND_TRIPS: Final = struct.Struct("=68xI76xI")
-"""`tcpi_rtt` and `tcpi_min_rtt`, since Linux 4.6."""
 _TRAFFIC: Final = struct.Struct("=120xQQ4xI")
 """`tcpi_bytes_acked`, `tcpi_bytes_received` and `tcpi_segs_in`, since Linux 4.2."""
 
@@ -45,15 +43,6 @@ def packets_of(sock: socket.socket) -> tuple[int, int] | None:
         return None
     retransmitted, sent, duplicates = _PACKETS.unpack(info)
     return (sent, retransmitted - duplicates) if sent else None  # some sandboxes report only zeros
-
-
-def may_be_queued(sock: socket.socket) -> bool:
-    """Whether the round trip is a quarter above its minimum, as behind a queue, or is unknown."""
-    info = _info_of(sock, _ROUND_TRIPS.size)
-    if len(info) < _ROUND_TRIPS.size:
-        return True
-    present_us, least_us = _ROUND_TRIPS.unpack(info)
-    return bool(4 * present_us >= 5 * least_us)
 
 
 def sending_of(sock: socket.socket) -> tuple[int, int] | None:

@@ -37,7 +37,7 @@ class Hello:
     serves: jute.Bool = False
     """Whether the sender's ensemble serves."""
     takes_pieces: jute.Bool = False
-    """Always true. Replicas up to 0.18 send no Piece and no trial without it."""
+    """Always true. Replicas up to 0.18 send no Piece without it."""
 
 
 class RefusalGround(IntEnum):
@@ -386,41 +386,12 @@ class Piece:
 
 
 @record
-class TrialRequest:
-    """Leader to voter: asks whether its links carry `size` bytes in `limit_ms`. See `trickle`."""
-
-    TAG = 161
-    sent_ms: jute.Long
-    """By the leader's clock. The other messages of this trial repeat it."""
-    size: jute.Long
-    limit_ms: jute.Long
+class Ignored:
+    """Stands for each message with one of the `IGNORED_TAGS`."""
 
 
-@record
-class Padding:
-    """Voter to voter: the bytes of a trial."""
-
-    TAG = 162
-    sent_ms: jute.Long
-    content: jute.Rest
-
-
-@record
-class PaddingReply:
-    """Says that all of a Padding has arrived."""
-
-    TAG = 163
-    sent_ms: jute.Long
-
-
-@record
-class TrialReply:
-    """Voter to leader: the sender has passed the trial. A voter that fails says nothing."""
-
-    TAG = 164
-    sent_ms: jute.Long
-
-
+IGNORED_TAGS: Final = frozenset({161, 162, 163, 164})
+"""Replicas up to 0.19 try out narrow links with these messages, and give up without an answer."""
 _OF_ANY_VERSION: Final = (Hello, LinkRefusal)
 """Decoded whatever the peer's version, so that both sides can log why they cannot talk."""
 _LACKING: Final = bytes(32)
@@ -446,6 +417,8 @@ def decode(frame: bytes) -> Any:
             return consensus_messages.decode(frame)
         cls = _BY_TAG.get(frame[0])
         if cls is None:
+            if frame[0] in IGNORED_TAGS:
+                return Ignored()
             raise PeerMessageError(
                 f"a peer sent a message of the unknown type {frame[0]}; check that it runs a"
                 " compatible release"

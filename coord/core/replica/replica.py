@@ -52,6 +52,7 @@ from coord.core.replica.messages import (
     Echo,
     Forward,
     Hello,
+    Ignored,
     LinkRefusal,
     LoadReport,
     LoadRequest,
@@ -193,6 +194,7 @@ class Replica:
             LoadReport: self.surveys.reported,
             Ping: self._silence.pinged,
             Piece: self._piece_arrived,
+            Ignored: lambda _peer, _message: None,
             **self.placement.receivers,
             Stopping: lambda peer, _stopping: self.node.note_stopping(peer),
             **self.transfers.receivers,
@@ -207,11 +209,6 @@ class Replica:
         """Check rules 2 and 3 of `coord.base.wire.pings`."""
         has_level = self.machine.settings.format_level >= PING_PROOFS_LEVEL
         return has_level and self.lag.allows_proofs(self.applied.index, now_ms)
-
-    @property
-    def is_disk_stalled(self) -> bool:
-        """Whether the log has waited for the disk for an election timeout, without progress."""
-        return self.now_ms - self._disk_ms > self._election_ms
 
     @property
     def is_fit_to_lead(self) -> bool:

@@ -11,12 +11,11 @@ import re
 from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import require
 
-ANNOUNCEMENT = re.compile(r"replica (\d+) will take over as leader|replica stands for election")
+ANNOUNCEMENT = re.compile(r"replica (\d+) will take over as leader")
 REASONS = {
     "is preferred": "a site",
     "links are slow": "slow links",
     "links lose packets": "lossy links",
-    "times as fast": "narrow links",
     "a client asked": "a request",
 }
 """Maps a phrase of the log line that announces a hand-over to the hand-over's reason."""
@@ -33,7 +32,7 @@ class HandOvers:
         if (found := ANNOUNCEMENT.search(line)) is None:
             return
         reason = next(reason for phrase, reason in REASONS.items() if phrase in line)
-        leader, successor = life.node.leader, int(found[1] or life.id)
+        leader, successor = life.node.leader, int(found[1])
         self._announced[life.node.epoch] = reason
         require(
             self._is_true(reason, leader, successor),
@@ -59,7 +58,7 @@ class HandOvers:
             return self._rank(successor) < self._rank(leader)
         if reason == "a request" or not self._are_lines_equal():
             return True
-        # Distance makes links slow, but neither narrow nor lossy.
+        # Distance makes links slow, but not lossy.
         return reason == "slow links" and self._quorum_us(successor) < self._quorum_us(leader)
 
     def _rank(self, number: int) -> int:

@@ -37,7 +37,7 @@ While the leader's links lose packets:
 Always:
 
 100. Each hand-over has a cause that exists in the run. If the lines differ only in delay, no leader
-     is replaced for narrow or lossy links, and for slow ones only by a replica that is nearer to a
+     is replaced for lossy links, and for slow ones only by a replica that is nearer to a
      quorum: see `hand_overs`.
 
 Most invariants of consensus and storage (`invariants`) are checked as well, and so is that no

@@ -9,9 +9,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.core.replica.peers.placement import trickle
 from coord.core.replica.peers.placement.leader_choice import Advantage, Successor
-from tests.simulation.clock import MS
 from tests.simulation.flavours import SECOND
 from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import Violation
@@ -278,21 +276,6 @@ def test_an_election_is_right_if_the_leaders_data_arrive_but_the_answers_do_not(
     monkeypatch.setattr(Elections, "_hears", ignores_answers)
     with pytest.raises(Violation, match=r"^93:"):
         Story(story, seed=2).to_the_end()
-
-
-def test_a_far_leader_does_not_leave_equal_lossy_lines_as_too_narrow(monkeypatch):
-    async def story(run):
-        assert await run.within(60, lambda: run.leader_site == "C")
-        run.change_lines("C", delay_us=110 * MS)
-        lose_packets_on_all_lines(run)
-        run.write("C", LARGE_BYTES, per_second=1, at_once=1)
-        await trio.sleep(30)
-
-    Story(story, preferred="C").to_the_end()
-
-    monkeypatch.setattr(trickle, "ORDINARY_LOSS", 0)
-    with pytest.raises(Violation, match=r"^100: .* for narrow links"):
-        Story(story, preferred="C").to_the_end()
 
 
 @pytest.mark.parametrize(

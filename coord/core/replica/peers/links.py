@@ -135,8 +135,6 @@ class Link:
         self.on_silence = on_silence
         self.count_packets: Callable[[], tuple[int, int] | None] = _uncounted
         """Returns how many packets this end has sent, and how many of them were lost."""
-        self.may_be_queued: Callable[[], bool] = lambda: True
-        """Returns False if this end's packets are known to wait in no queue of the network."""
         self.on_backlog: Callable[[], None] | None = None
         """Asks the driver to take from `backlog` as the link has room; None: it always has."""
         self.backlog = Backlog()
@@ -161,8 +159,8 @@ class Link:
         """Sent since the last message arrived."""
         self.arriving_bytes = 0
         """The length of the frame of which the driver has received a part since the last tick."""
-        self.arriving_ms = self.last_arriving_bytes = 0
-        """The last tick at which a long message was arriving, and `arriving_bytes` at that tick."""
+        self.arriving_ms = 0
+        """The last tick at which a long message was arriving."""
         self.ponged_ms = 0
         self.quiet_since_ms = 0
         """Since when a message is expected; after a ping, since the ping."""

@@ -16,8 +16,8 @@ from typing import Final
 
 from coord.core.consensus import messages as consensus
 from coord.core.replica.messages import (
+    IGNORED_TAGS,
     Forward,
-    Padding,
     PeerMessageError,
     Piece,
     SnapshotChunk,
@@ -43,7 +43,7 @@ BULK: Final[frozenset[int]] = OF_ONE_EPOCH | {
     consensus.FinalWord.TAG,
     SnapshotOffer.TAG,
     SnapshotChunk.TAG,
-    Padding.TAG,
+    *IGNORED_TAGS,
 }
 
 
@@ -90,8 +90,6 @@ class Reassembly:
     def __init__(self) -> None:
         self.size = 0
         """The bytes that have arrived of an unfinished message."""
-        self.begun = 0
-        """How many messages have begun."""
         self._parts: list[bytes] = []
 
     def add(self, piece: Piece) -> bytes | None:
@@ -99,7 +97,6 @@ class Reassembly:
         if piece.is_first:  # the sender may have discarded the rest of the message before
             self._parts = []
             self.size = 0
-            self.begun += 1
         self._parts.append(piece.content)
         self.size += len(piece.content)
         has_begun = piece.is_first or len(self._parts) > 1

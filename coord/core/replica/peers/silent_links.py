@@ -48,7 +48,6 @@ class SilenceWatch:
     def _acknowledge(self, link: Link) -> None:
         """Note that part of a frame has arrived (rules 3 and 5)."""
         self._node.await_message(link.peer)
-        link.last_arriving_bytes = link.arriving_bytes
         link.arriving_bytes = 0
         link.arriving_ms = self._now_ms
         link.excuse(self._now_ms)

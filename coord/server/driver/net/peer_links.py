@@ -8,7 +8,7 @@ from typing import Final
 import trio
 from librt.strings import BytesWriter, write_i32_be
 
-from coord.base.host.tcp import may_be_queued, packets_of, sending_of
+from coord.base.host.tcp import packets_of, sending_of
 from coord.base.wire.frames import FrameBuffer, FrameError
 from coord.core.replica.messages import PeerMessageError
 from coord.core.replica.peers.links import Link
@@ -75,7 +75,6 @@ class PeerSocket(Handler):
         """Begin to receive for this link."""
         self.link = link
         link.count_packets = partial(packets_of, self._plain)
-        link.may_be_queued = partial(may_be_queued, self._plain)
         link.on_backlog = self._note_backlog
         self._poller.add(self._socket.fileno(), self, READ)
 

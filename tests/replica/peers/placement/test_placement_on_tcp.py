@@ -39,50 +39,11 @@ def test_a_loaded_leader_with_slow_links_hands_over_within_80_s(delay_ms, writin
     Story(story).to_the_end()
 
 
-@pytest.mark.parametrize(("narrow", "is_replaced"), [("the leader's", True), ("all", False)])
-def test_large_forwarded_writes_move_the_leader_if_its_links_alone_trickle(narrow, is_replaced):
-    async def story(run):
-        site = run.leader_site
-        for each in "ABC" if narrow == "all" else site:
-            run.change_lines(each, mbit=0.5)
-        for each in "ABC".replace(site, ""):
-            run.write(each, 900_000, per_second=1, at_once=1)
-        assert await run.within(8, lambda: run.leader_site not in (None, site)) == is_replaced
-
-    Story(story).to_the_end()
-
-
-def test_a_leader_with_narrow_links_hands_over_although_all_lines_lose_packets(monkeypatch):
-    monkeypatch.setattr(tcp, "QUEUE_US", 1000 * MS)  # so that the queue itself drops nothing
-
-    async def story(run):
-        site = run.leader_site
-        for each in "ABC":
-            run.change_lines(each, loss=0.01)
-        run.change_lines(site, mbit=1)
-        run.write(site, 900_000, per_second=1, at_once=1)
-        assert await run.within(8, lambda: run.leader_site not in (None, site))
-
-    Story(story).to_the_end()
-
-
 @pytest.fixture
 def _proxies(monkeypatch):
     """Let the network take a whole large write at once, as a proxy with a large buffer does."""
     monkeypatch.setattr(tcp, "QUEUE_US", 60_000 * MS)
     monkeypatch.setattr(tcp, "INITIAL_WINDOW", 1000)
-
-
-@pytest.mark.usefixtures("_proxies")
-def test_followers_replace_a_leader_whose_messages_wait_in_a_proxy():
-    async def story(run):
-        run.world.elections.observe = lambda _life: None  # invariant 93 is for wider lines
-        site = run.leader_site
-        run.change_lines(site, mbit=0.4)
-        run.write(site, 900_000, per_second=1, at_once=1)
-        assert await run.within(4, lambda: run.leader_site not in (None, site))
-
-    Story(story).to_the_end()
 
 
 @pytest.mark.usefixtures("_proxies")
@@ -97,16 +58,6 @@ def test_a_leader_stays_if_all_its_links_or_only_one_wait_in_a_proxy(narrow):
                 line.mbit = 0.4
         run.write(site, 900_000, per_second=1, at_once=1)
         assert not await run.within(12, lambda: run.world.leader != leader)
-
-    Story(story).to_the_end()
-
-
-def test_a_narrow_line_that_is_full_but_commits_promptly_is_no_trickle():
-    async def story(run):
-        run.change_lines(run.leader_site, mbit=1, delay_us=5 * MS)
-        run.write(run.leader_site, 12 << 10, at_once=4, per_second=13)
-        await trio.sleep(25)
-        assert run.moves == 0
 
     Story(story).to_the_end()
 

@@ -1,6 +1,6 @@
 """Decides every automatic hand-over of the leadership.
 
-A voter that passes a trial (`trickle`) takes over at once. For one that `leader_choice` prefers:
+For a voter that `leader_choice` prefers:
 
 1. The voter must have been caught up, responsive and the better leader for STEADY_S. If the
    leader's links are slow, or lose packets under load, the voter must also be better while no
@@ -19,10 +19,14 @@ A voter that passes a trial (`trickle`) takes over at once. For one that `leader
 
 from collections.abc import Callable, Mapping
 from itertools import combinations
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from coord.core.consensus.configuration import MemberRole
+from coord.core.consensus.node import Node
 from coord.core.consensus.role import Flow
+from coord.core.operations.machine import StateMachine
+from coord.core.replica.driver_interface import ReplicaSettings
+from coord.core.replica.measurements import Measurements
 from coord.core.replica.messages import (
     Ping,
     PlacementRecord,
@@ -31,10 +35,10 @@ from coord.core.replica.messages import (
     ProbeReply,
     TakeOverReply,
     TakeOverRequest,
-    TrialReply,
     UsualRoundTrip,
     encode,
 )
+from coord.core.replica.peers.links import Links
 from coord.core.replica.peers.pieces import DIRECT_BYTES
 from coord.core.replica.peers.placement.leader_choice import (
     LARGE_MS,
@@ -50,7 +54,6 @@ from coord.core.replica.peers.placement.leader_choice import (
 from coord.core.replica.peers.placement.placement_memory import STEADY_S, PlacementMemory
 from coord.core.replica.peers.placement.quiet_probes import QuietProbes
 from coord.core.replica.peers.placement.round_trips import RoundTrips
-from coord.core.replica.peers.placement.trickle import PlacedReplica, Trial, TrickleWatch
 from coord.core.state.genesis import SITES_LEVEL
 
 EVALUATE_EVERY_S: Final = 2
@@ -71,6 +74,24 @@ LEARN_EVERY_S: Final = 10
 """How often the leader updates the baseline round trips, once every pair of voters is measured."""
 
 
+class PlacedReplica(Protocol):
+    """The part of `Replica` that leader placement uses."""
+
+    settings: ReplicaSettings
+    node: Node
+    links: Links
+    machine: StateMachine
+    measurements: Measurements
+    now_ms: int
+
+    @property
+    def is_fit_to_lead(self) -> bool:
+        """Whether the replica could serve as leader at once."""
+
+    def probe_disks(self) -> None:
+        """Make a write that changes nothing."""
+
+
 class LeaderPlacement:
     """A replica's part in leader placement: as the leader, as a successor, and in measuring."""
 
@@ -89,8 +110,6 @@ class LeaderPlacement:
         self._quiet_probes = QuietProbes(
             self._links, self.round_trips.busy_ms, self._patience_ms, self._second_ms
         )
-        self._trickle = TrickleWatch(replica)
-        self._trial = Trial(replica, tell)
         self._due_ms = self._evaluated_ms = self._learn_ms = self._survey_until_ms = 0
         self._committed = 0
         """The commit index at the last evaluation. A voter that has stored it is caught up."""
@@ -116,8 +135,6 @@ class LeaderPlacement:
             TakeOverRequest: self._requested,
             Pong: self._ponged,
             TakeOverReply: self._confirmed,
-            TrialReply: self._trial_passed,
-            **self._trial.receivers,
         }
 
     @property
@@ -137,8 +154,6 @@ class LeaderPlacement:
         self._best_until_ms = now_ms
         self._asked = self._request = None
         self._quiet_probes.led_by()
-        self._trickle.led_by()
-        self._trial.end()
         self._due_ms = now_ms + self._second_ms  # leave time for the followers' PlacementRecords
         if leader not in (0, self._own_id):
             self.memory.follow(leader, now_ms)
@@ -162,7 +177,6 @@ class LeaderPlacement:
 
     def tick(self, now_ms: int, *, is_idle: bool) -> None:
         """Measure the links."""
-        self._trial.tick(now_ms)
         self.round_trips.tick(now_ms, is_idle=is_idle)
         if self.round_trips.may_need_survey:
             self._survey(now_ms)
@@ -194,7 +208,6 @@ class LeaderPlacement:
 
     def tick_as_leader(self, now_ms: int) -> None:
         """Look for a successor."""
-        self._trickle.tick(now_ms)
         if self._asked is not None and self._is_confirmed:
             self._hand_over_if_stored(*self._asked, now_ms)
         if now_ms >= self._due_ms:
@@ -468,11 +481,6 @@ class LeaderPlacement:
             for each in self._node.peers
             if each.contact_ms >= now_ms - self._patience_ms and not self._links.is_busy(each.peer)
         )
-
-    def _trial_passed(self, peer: int, reply: TrialReply) -> None:
-        if (successor := self._trickle.passed(peer, reply)) is not None:
-            self.memory.begin_term(self._replica.now_ms)
-            self._hand_over(successor, self._replica.now_ms)
 
     def _hand_over(self, successor: Successor, now_ms: int) -> None:
         is_on_trial = self.memory.record.is_on_trial and successor.is_for_links

@@ -1,11 +1,7 @@
-"""A leader is replaced if only its own links are too slow for the writes (they *trickle*).
+"""A leader stays while a large write crosses narrow links, and no holder loses its lock.
 
-If all links are slow, the leader stays. Complete replicas and the real client run on simulated TCP.
-No holder may lose its lock meanwhile.
-
-These cases are no general promise. On lines of 0.6 Mbit/s, an idle holder has lost its lock, and a
-late hand-over has made a write four times slower. If a single follower forwards the large write,
-the leader notices its narrow links only once it has received that write.
+Complete replicas and the real client run on simulated TCP. These cases are no general promise: on
+lines of 0.6 Mbit/s, an idle holder can lose its lock.
 """
 
 import math
@@ -32,20 +28,19 @@ class PatientPlan(LivenessPlan):
 
 
 class NarrowRun(LivenessRun):
-    """A simulation that limits the bandwidth of the leader's links, or of all replicas' links.
+    """A simulation that limits the bandwidth of the links between replicas.
 
     A client of the leader then writes 900 kB.
     """
 
     linger_s = 0
 
-    def __init__(self, sites, quorums, distance, mbit, *, are_all_narrow, seed=0):
+    def __init__(self, sites, quorums, distance, mbit, *, seed=0):
         fields = attrs.asdict(draw_liveness_plan(seed), recurse=False)
         fields |= {"sites": sites, "voters": len(sites), "quorums": quorums, "distance": distance}
         fields |= {"fault": Fault.LARGE_WRITES, "loss": 0.0, "leader_sites": ""}
         super().__init__(PatientPlan(**fields))
         self._mbit = mbit
-        self._are_all_narrow = are_all_narrow
         self.led_s = math.inf
         """How many seconds the leader stayed in office after the write began; inf if to the end."""
         self.write_s = 0.0
@@ -74,7 +69,7 @@ class NarrowRun(LivenessRun):
         replicas = self.world.machines.values()
         for sock in self.world.tcp.sockets.values():
             ends = sock.machine, sock.other.machine
-            if all(end in replicas for end in ends) and (self._are_all_narrow or leader in ends):
+            if all(end in replicas for end in ends):
                 sock._sender._line = Line(sock._sender._line.delay_us, self._mbit)
 
 
@@ -86,17 +81,9 @@ LAYOUTS = [
 IDS = ["three", "five", "any two sites"]
 
 
-@pytest.mark.parametrize(("layout", "mbit"), [*zip(LAYOUTS, (0.6, 1, 0.6), strict=True)], ids=IDS)
-def test_a_leader_whose_links_alone_trickle_hands_over(layout, mbit):
-    run = NarrowRun(*layout, mbit, are_all_narrow=False)
-    run.to_the_end()
-    assert run.led_s < 8
-    assert run.world.counts["hand-over"] == 1
-
-
 @pytest.mark.parametrize(("layout", "mbit"), [*zip(LAYOUTS, (0.3, 0.5, 1), strict=True)], ids=IDS)
-def test_a_leader_stays_if_all_links_trickle_and_sends_the_write_once(layout, mbit):
-    run = NarrowRun(*layout, mbit, are_all_narrow=True)
+def test_a_leader_stays_if_all_links_are_narrow_and_sends_the_write_once(layout, mbit):
+    run = NarrowRun(*layout, mbit)
     run.to_the_end()
     assert run.led_s == math.inf
     assert run.write_s < 1.2 * 8 * LARGE_BYTES / (mbit * 1e6)
@@ -117,7 +104,7 @@ class LaggingSiteRun(NarrowRun):
 
 
 def test_holders_leave_a_site_whose_replicas_wait_for_a_committed_entry():
-    run = LaggingSiteRun(*LAYOUTS[2], 0.8, are_all_narrow=False)
+    run = LaggingSiteRun(*LAYOUTS[2], 0.8)
     run.to_the_end()
     assert run.led_s == math.inf
     assert run.write_s < 3
