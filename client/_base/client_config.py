@@ -41,6 +41,7 @@ from coord.client._base.errors import PicklableError
 from coord.client._base.inputs.acls import OPEN_ACL, default_acl_of
 from coord.client._base.runtime.tls_stream import TlsStream
 from coord.client._base.session import Prove
+lazy from coord.base.text.env_file_reader import is_read, with_env_file
 
 Record = TypeVar("Record", bound=attrs.AttrsInstance)
 Choice = TypeVar("Choice", bound=str)
@@ -430,8 +431,6 @@ def unread_variables(config: "ClientConfig", environ: Mapping[str, str]) -> list
 
 def _may_lack_tls_of_file(config: "ClientConfig", environ: Mapping[str, str]) -> bool:
     """A client that names its servers must not read COORD_ENV_FILE, so this may have to guess."""
-    from coord.base.text.env_file_reader import is_read
-
     with suppress(ClientConfigError):
         if is_read(env_file_in(environ)):
             return bool(unread_variables(config, variables_of(environ)))
@@ -445,8 +444,6 @@ def variables_of(environ: Mapping[str, str]) -> Mapping[str, str]:
     """
     if not env_file_in(environ):
         return environ
-    from coord.base.text.env_file_reader import with_env_file
-
     try:
         return with_env_file(environ, _meaning)
     except ValueError as error:

@@ -16,6 +16,7 @@ from contextvars import Context
 from functools import partial, wraps
 from operator import methodcaller
 from typing import Any, Self, Unpack, get_origin, get_type_hints
+lazy from multiprocessing.reduction import ForkingPickler
 
 import trio
 from outcome import Value
@@ -120,8 +121,6 @@ class Sharing:
         found: Self = _clients.setdefault((cls, config), cls(config))
         found._add_instruments(instruments)
         if config.auth:  # the import takes time, and matters only with a password
-            from multiprocessing.reduction import ForkingPickler
-
             ForkingPickler.register(cls, cls._reduce_with_login)
         return found
 

@@ -16,6 +16,7 @@ import zlib
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
+lazy from multiprocessing import current_process, parent_process
 
 from coord.client._base.znodes import new_marker
 from coord.client._session import introduction
@@ -89,8 +90,6 @@ def explain_failed_import(text: str) -> None:
 
 
 def _explain(text: str, parent: int) -> None:
-    from multiprocessing import parent_process
-
     if parent_process() is not None:  # the script has caught the error, and the worker has run
         return
     _log.error("%s", text)
@@ -105,6 +104,4 @@ def _explain(text: str, parent: int) -> None:
 
 
 def _worker_name() -> str:
-    from multiprocessing import current_process
-
     return current_process().name

@@ -47,6 +47,8 @@ import trio
 import trio.testing
 
 from coord.client.testing.servers import Ensemble, ensemble
+lazy from coord.client._flavours.asyncio_tasks import ASYNCIO
+lazy from coord.client.blocking import entered
 
 PATIENCE_SECONDS = 300.0
 """A test's time limit. The autojump clock skips waits, so a Trio test that hangs fails at once."""
@@ -333,9 +335,6 @@ def servers(request: pytest.FixtureRequest) -> Iterator[Any]:
     if "anyio_backend" in request.fixturenames:
         request.node.funcargs["anyio_backend"] = request.getfixturevalue("anyio_backend")
     if not _is_for_trio(request.node):
-        from coord.client._flavours.asyncio_tasks import ASYNCIO
-        from coord.client.blocking import entered
-
         blocking: Any  # its private attributes are in no stub
         with entered(in_memory(request.config, str(request.path))) as blocking:
             is_async = iscoroutinefunction(request.node.obj)

@@ -4,6 +4,13 @@
 program does not mix two versions there. The flavours and the optional parts load at their first
 use. After an upgrade, a flavour or the test kit refuses to load (see `late_loading.py`). The
 class decorators of `coord/base/frozen.py` defer work too.
+
+Two limits of Python's `lazy import` decide where it may stand:
+
+1. A fork does not wait for it. If another thread is loading the module, the child waits for ever
+   for that module's lock. So what the client's threads may load while a program forks is a
+   `LazyModule`.
+2. mypyc compiles it as an eager import, without a warning. So no compiled module has one.
 """
 
 import gc

@@ -12,6 +12,8 @@ from typing import Any, Final
 import click
 
 from coord.base.text.duration import seconds_of
+lazy from coord.core.quorums.text import ignored_size
+lazy from coord.core.state.passwords import algorithms_in
 
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
@@ -165,8 +167,6 @@ def path_argument(*, is_written: bool = False, default: str | None = None) -> De
 
 def quorum_text(_context: click.Context, _option: click.Parameter, text: str) -> str:
     """An option's callback: warn if a quorum system's text gives a size that has no effect."""
-    from coord.core.quorums.text import ignored_size  # most commands need no quorums
-
     if ignored := ignored_size(text):
         click.echo(f"warning: {ignored}", err=True)
     return text
@@ -213,7 +213,5 @@ def duration_option(*names: str, unit: str = "s", **settings: Any) -> Decorator:
 
 def algorithm_option(meaning: str) -> Decorator:
     """Add --digest-algorithm, which gives a tuple of names."""
-    from coord.core.state.passwords import algorithms_in  # too slow for `coord lock`
-
     callback = parsed(algorithms_in, ())
     return option("--digest-algorithm", metavar="NAME", callback=callback, help=meaning)

@@ -145,3 +145,8 @@ def test_the_compiled_modules_pass_the_tests_of_their_sources():
 def test_a_process_that_a_test_starts_runs_the_compiled_modules():
     where = run_python("-c", "import coord.core.state.tree as tree; print(tree.__file__)")
     assert where.strip().endswith(tuple(EXTENSION_SUFFIXES))
+
+
+def test_no_compiled_module_has_a_lazy_import():
+    """mypyc would import the module at once."""
+    assert [each.name for each in compiled_sources() if "\nlazy " in each.read_text()] == []

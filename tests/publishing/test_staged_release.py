@@ -182,7 +182,7 @@ def test_very_many_new_files_get_one_flush_where_that_is_reliable(
     folder, spare, flushed, monkeypatch, kind, is_one_by_one
 ):
     monkeypatch.setattr(release_folder, "FLUSHES_MAX", 5)
-    monkeypatch.setattr("coord.server.storage.file_systems.kind_of", lambda _folder: kind)
+    monkeypatch.setattr("coord.programs.publishing.release_folder.kind_of", lambda _folder: kind)
     monkeypatch.setattr(os, "uname", lambda: os.uname_result(["", "", "5.10.0-8", "", ""]))
     shutil.rmtree(spare)
     switch(folder, 5)

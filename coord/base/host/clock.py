@@ -11,6 +11,8 @@ from functools import partial
 from importlib.machinery import BuiltinImporter, ModuleSpec
 from typing import Any, Final
 
+lazy import trio
+
 _time: Final[Any] = BuiltinImporter.create_module(ModuleSpec("time", None))
 BuiltinImporter.exec_module(_time)
 
@@ -55,8 +57,6 @@ def steady_trio(*, as_monotonic: bool = False) -> None:
 
     as_monotonic: jump to the time of `time.monotonic`, which a program without Trio can read.
     """
-    import trio  # not at the top: the guardian of `coord lock` runs without Trio
-
     clock: Any = trio.lowlevel.current_clock()
     default = type(clock)
     if default.__name__ == "SystemClock" and default.__module__.startswith("trio."):

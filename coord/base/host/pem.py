@@ -21,6 +21,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final, Generic, TypeVar
 from weakref import WeakSet
+lazy from tempfile import TemporaryDirectory
 
 from coord.base.host.clock import monotonic
 from coord.base.host.pem_blocks import Block, blocks_in, read_by_zookeeper
@@ -168,8 +169,6 @@ def _for_openssl(text: bytes, stack: ExitStack) -> Path:
             os.set_blocking(writer, False)
             if pipe.write(text) == len(text):
                 return named
-    from tempfile import TemporaryDirectory  # slow to import, and rarely needed
-
     copy = Path(stack.enter_context(TemporaryDirectory(prefix="coord-")), "ascii.pem")
     copy.write_bytes(text)
     return copy

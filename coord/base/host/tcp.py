@@ -5,10 +5,9 @@ import os
 import socket
 import struct
 import sys
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
-if TYPE_CHECKING:
-    import trio
+lazy import trio
 
 ESTABLISHED: Final = b"\x01"
 CLOSE_WAIT: Final = b"\x08"

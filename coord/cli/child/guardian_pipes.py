@@ -14,13 +14,12 @@ from coord.base.host import unix
 from coord.cli.child import guardian
 from coord.cli.child.job_environment import job_environment
 from coord.cli.child.running import Child
+lazy from coord.cli.child.session_closing import Farewell
 
 if sys.platform != "win32" and (TYPE_CHECKING or unix.IS_HERE):
     from coord.cli.child import descendants
     from coord.cli.child.unix_groups import GuardiansChild
 
-if TYPE_CHECKING:
-    from coord.cli.child.session_closing import Farewell
 
 _LOSSES: Final = {0: None, 1: "no server confirmed in time that it is still held"}
 """Maps the guardian's exit status to the reason why the hold counts as lost."""

@@ -8,13 +8,11 @@ import os
 from collections.abc import Mapping
 
 from coord.base.text.env_file import ENV_FILE, env_file_in
+lazy from coord.client._base.client_config import variables_of
 
 
 def job_environment(added: Mapping[str, str]) -> dict[str, str]:
     """Return this process's environment with `added`, which may also take the file away."""
     if ENV_FILE in added or not env_file_in(os.environ):
         return {**os.environ, **added}
-    # A guardian loads this module, but no client.
-    from coord.client._base.client_config import variables_of
-
     return {**variables_of(os.environ), **added}

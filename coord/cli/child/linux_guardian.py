@@ -32,6 +32,7 @@ from contextlib import suppress
 
 from coord.cli.child import descendants
 from coord.cli.child.guardian import BLOCKED, KILL, Guardian, clock
+lazy from coord.cli.child.session_closing import ATTEMPT_S, Farewell, close_session
 
 assert sys.platform == "linux"
 
@@ -73,8 +74,6 @@ class Parent(Guardian):
 
     def _close_session(self) -> None:
         """Keep the dead `coord lock`'s session alive until the command is gone, then close it."""
-        from coord.cli.child.session_closing import ATTEMPT_S, Farewell, close_session
-
         if names := self._describe_unkillable():
             _warn(
                 f"the holder was killed, and its command still runs: this user may not signal"

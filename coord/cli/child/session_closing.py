@@ -11,6 +11,10 @@ import struct
 from collections.abc import Callable
 from contextlib import suppress
 from io import BufferedReader
+lazy from pathlib import Path
+
+lazy from coord.base.host.pem import client_context
+lazy from coord.base.wire.digest_md5 import answer
 
 ATTEMPT_S = 1.0
 """The time that a server has for each step, before the next server is tried."""
@@ -68,10 +72,6 @@ def close_session(
 def _connected(server: Server, tls: TlsFiles | None) -> socket.socket:
     if tls is None:
         return socket.create_connection(server, ATTEMPT_S)
-    from pathlib import Path
-
-    from coord.base.host.pem import client_context
-
     ca, certificate, key = (None if name is None else Path(name) for name in tls[:3])
     context = client_context(ca, certificate, key, check_hostname=tls[3])
     with socket.create_connection(server, ATTEMPT_S) as plain:
@@ -86,8 +86,6 @@ def _log_in(
         body = bytes(4) + _sized(scheme.encode()) + _sized(credential)
         _ask(connection, replies, _AUTH_XID, _AUTH, body)
         return
-    from coord.base.wire.digest_md5 import answer
-
     user, _, password = credential.decode().partition(":")
     challenge = _ask(connection, replies, 1, _SASL, _sized(b""))[4:]
     told, _proof = answer(user, password, challenge, os.urandom(32).hex().encode())

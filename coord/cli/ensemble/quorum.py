@@ -41,6 +41,8 @@ from coord.core.quorums.planning.candidates import VOTERS_MAX, baselines, plan_f
 from coord.core.quorums.planning.migration import Step, migration
 from coord.core.quorums.site_loss import site_verdicts
 from coord.core.quorums.tolerance import LiveVoters, named, tolerance
+lazy from coord.cli.ensemble.quorum_measured import ask_layout
+lazy from coord.cli.ensemble.settings_and_leader import set_command
 
 ROWS = 12
 """How many quorum systems `plan` prints without --all, in addition to the baselines."""
@@ -55,8 +57,6 @@ class _Commands(Group):
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name != "set":
             return super().get_command(ctx, cmd_name)
-        from coord.cli.ensemble.settings_and_leader import set_command
-
         return set_command
 
 
@@ -211,9 +211,6 @@ def _layout(
     site_of = read_sites(given["sites"])
     delays = None if given["delays"] is None else read_delays(given["delays"])
     if given["hosts"] is not None:
-        # Imported late, because only --hosts needs the client library.
-        from coord.cli.ensemble.quorum_measured import ask_layout
-
         layout = ask_layout(given["hosts"])
         if replicas not in (None, len(layout.voters)):
             raise click.UsageError(

@@ -20,6 +20,7 @@ from coord.cli.znode_format import data_record
 from coord.cli.znodes.put_get import catch_up
 from coord.client import Client, Event, NoAuth, NoNode
 from coord.client._base.znodes import parent_of
+lazy from coord.programs.failover.znodes import ALIVE, STATE, is_election
 
 HEADINGS: Final = ("PATH", "KIND", "STATE", "TOKEN", "SINCE", "WHO")
 PAUSE_S: Final = 0.1
@@ -190,8 +191,6 @@ async def _without_sidecars(zk: Client, locks: list[Lock]) -> list[Lock]:
     """Leave out the lock that the sidecars of a fail-over share: it is a part of their group."""
     if not any(each.kind == "read/write lock" for each in locks):
         return locks
-    from coord.programs.failover.znodes import ALIVE, STATE, is_election  # late: it loads cattrs
-
     hidden = set()
     for path in {each.path for each in locks if each.path.endswith(ALIVE)}:
         with suppress(NoAuth, NoNode):

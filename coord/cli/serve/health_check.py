@@ -19,8 +19,16 @@ from contextlib import suppress
 from itertools import dropwhile
 from pathlib import Path
 from typing import Final
+lazy from urllib.error import HTTPError
+lazy from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
 from coord.cli.output import explained
+lazy from coord.base.wire.address import Address
+lazy from coord.cli.serve.dev import dev
+lazy from coord.cli.serve.http import http
+lazy from coord.core.status.report import report_in
+lazy from coord.server.config import ConfigError, load
+lazy from coord.server.config.credentials import status_context
 
 ANSWER_S: Final = 3.0
 PROCESS_1: Final = Path("/proc/1/cmdline")
@@ -59,8 +67,6 @@ def _coords_words(words: Sequence[str]) -> list[str]:
 
 
 def _ask_dev(words: list[str]) -> int:
-    from coord.cli.serve.dev import dev
-
     options = dev.make_context("dev", words, resilient_parsing=True).params
     host, port = options["host"].strip("[]"), options["port"]
     with suppress(OSError):
@@ -71,9 +77,6 @@ def _ask_dev(words: list[str]) -> int:
 
 
 def _ask_gateway(words: list[str]) -> int:
-    from coord.base.wire.address import Address
-    from coord.cli.serve.http import http
-
     options = http.make_context("http", words, resilient_parsing=True).params
     scheme = "https" if options["certificate"] else "http"
     return _ask(f"{scheme}://{Address.parse(options['listen'])}/v1/health")
@@ -84,10 +87,6 @@ def print_mode(file: Path) -> int:
 
     Health checks call this. A replica that is behind passes: a restart would only set it back.
     """
-    from coord.core.status.report import report_in
-    from coord.server.config import ConfigError, load
-    from coord.server.config.credentials import status_context
-
     logging.disable(logging.WARNING)
     with suppress(ConfigError, OSError):
         config = load(file)
@@ -115,9 +114,6 @@ def _answer_to(word: bytes, host: str, port: int, tls: ssl.SSLContext | None) ->
 
 def _ask(url: str) -> int:
     """Return 0 if the URL answers with success. Docker sets http_proxy in every container."""
-    from urllib.error import HTTPError
-    from urllib.request import HTTPSHandler, ProxyHandler, build_opener
-
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # the server is our own, and gets no secret
     tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
     opener = build_opener(ProxyHandler({}), HTTPSHandler(context=tls))

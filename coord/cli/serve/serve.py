@@ -9,6 +9,7 @@ from coord.base.lazy import lasting_imports
 from coord.cli.options import PATH, flag
 from coord.cli.serve.log_output import log_options, logging_to_stderr
 from coord.cli.sighup import Hangups
+lazy from coord.cli.serve import checking
 
 
 @click.command()
@@ -33,8 +34,6 @@ def serve(config: Path, join: str, log_level: str, log_format: str, *, check: bo
     75 a disk was full, and the replica has waited up to 30 s for room: start it again.
     """
     if check:
-        from coord.cli.serve import checking
-
         with logging_to_stderr(log_level, log_format):
             sys.exit(checking.check(config, join))
     with lasting_imports():

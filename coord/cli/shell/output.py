@@ -5,17 +5,15 @@ import os
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 import trio
+lazy from prompt_toolkit.patch_stdout import StdoutProxy
 
 from coord.cli.shell.syntax import Arguments
 from coord.cli.znode_format import for_terminal, print_line, stat_record, stat_text
 from coord.client import Stat
-
-if TYPE_CHECKING:
-    from prompt_toolkit.patch_stdout import StdoutProxy
 
 REDRAW_S: Final = 0.1
 """The pause before each drawing of the bar, including the first: a quick command shows none."""

@@ -15,6 +15,7 @@ from coord.cli.output import explained
 from coord.cli.shell.output import Output
 from coord.cli.shell.shell import DONE, Shell
 from coord.cli.shell.table import COMMANDS
+lazy from coord.cli.shell.prompt import Prompt
 
 
 def run_shell(
@@ -46,8 +47,6 @@ async def _run(
             if opened.status == DONE:
                 await opened.watches.wait_until_none()
         elif sys.stdin.isatty() and sys.stdout.isatty():
-            from coord.cli.shell.prompt import Prompt
-
             await Prompt(opened, history).run()
         else:
             stops = stop_on_error and not opened.is_interactive  # who types sees the error

@@ -8,7 +8,7 @@ from importlib import resources
 from itertools import count
 from pathlib import Path, PurePosixPath
 from shlex import quote
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import attrs
 
@@ -27,9 +27,7 @@ from coord.programs.certificates.names import (
     TRUSTED,
 )
 from coord.server.config.config import CONFIG_DIR_PREFIX
-
-if TYPE_CHECKING:
-    from coord.programs.certificates.authority import Authority
+lazy from coord.programs.certificates.authority import Authority
 
 CLIENT_PORT: Final = 2181
 OFFSETS: Final = {"peer": 2888 - CLIENT_PORT, "admin": 8181 - CLIENT_PORT}

@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 from shlex import quote
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from coord.programs.certificates.names import (
     AUTHORITY,
@@ -22,9 +22,7 @@ from coord.programs.certificates.names import (
     PUBLIC_SUFFIX,
 )
 from coord.programs.deployment.ensemble_files import DAYS
-
-if TYPE_CHECKING:
-    from coord.programs.certificates.authority import Authority
+lazy from coord.programs.certificates.authority import Authority, without_key
 
 KUSTOMIZATION: Final = "kustomization.yaml"
 PASSWORD: Final = "super.password"
@@ -97,8 +95,6 @@ def secret_texts(
     namespace: str, authorities: "type[Authority]", password: str
 ) -> Iterator[tuple[str, str, int]]:
     """Yield the path in the folder, the text and the mode of each file."""
-    from coord.programs.certificates.authority import without_key
-
     yield PASSWORD, password, 0o600
     yield KUSTOMIZATION, _kustomization(namespace), 0o644
     for trusted, key, certificate, subject in (

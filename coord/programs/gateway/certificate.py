@@ -7,6 +7,8 @@ import time
 from pathlib import Path
 from typing import Final, NamedTuple
 
+lazy from cryptography import x509
+
 from coord.base.host.pem import Renewed, expiry_warning, load_identity, pem_faults, read_pem
 
 CHECK_EVERY_S: Final = 5.0
@@ -84,8 +86,6 @@ def _load(certificate: Path, key: Path | None) -> _Loaded:
 
 def _lifetimes(path: Path) -> list[_Lifetime]:
     """Return the validity periods of a PEM file's first certificate and of its issuers there."""
-    from cryptography import x509  # imported late: it is large, and only TLS needs it
-
     try:
         text = read_pem(path) if path.is_file() else b""  # a pipe cannot be read twice
         held = x509.load_pem_x509_certificates(text)

@@ -23,6 +23,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
+lazy import ctypes
 
 from coord.base.host import unix
 from coord.base.host.files import matching
@@ -37,6 +38,7 @@ from coord.programs.publishing.staged_release import (
     open_to_owner,
 )
 from coord.server.storage.flushes import flush_file
+lazy from coord.server.storage.file_systems import kind_of
 
 OLD_RELEASES: Final = 2
 SPARE_FILES_MIN: Final = 100
@@ -211,10 +213,6 @@ class SwitchedFolder:
         """
         if sys.platform != "linux" or self._locked_store is None:
             return False
-        import ctypes  # these imports would slow down the start with few files
-
-        from coord.server.storage.file_systems import kind_of
-
         kernel = [*map(int, re.findall(r"\d+", os.uname().release)[:2])]
         if kernel < [5, 8] or kind_of(self._store) not in _WITH_SYNCFS:  # older ones report nothing
             return False

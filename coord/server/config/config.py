@@ -6,6 +6,7 @@ from functools import partial
 from pathlib import Path
 from types import UnionType
 from typing import Any, get_args
+lazy from difflib import get_close_matches
 
 import attrs
 
@@ -495,8 +496,6 @@ def _record(cls: type, raw: dict[str, Any], where: str, faults: list[str]) -> An
 
 
 def _instead(key: str, known: Collection[str]) -> str:
-    from difflib import get_close_matches
-
     if key == "site":
         return (
             "write it into each replica's [[replicas]] table. Once the ensemble has started, a site"

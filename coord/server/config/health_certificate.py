@@ -10,6 +10,10 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
+lazy from cryptography import x509
+lazy from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+lazy from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+
 from coord.base.host.pem import read_pem
 from coord.base.host.pem_blocks import blocks_in
 
@@ -20,10 +24,6 @@ HEALTH_WORDS: Final = (b"ruok", b"srvr", b"mntr", b"tell")
 
 def health_identity(key_file: Path) -> bytes:
     """Return the certificate and its key in PEM. Raises OSError."""
-    from cryptography import x509  # imported late: it is large, and few replicas need it
-    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-    from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
-
     blocks = blocks_in(read_pem(key_file))
     secret = b"".join(block.tidied for block in blocks if block.label.endswith(b"PRIVATE KEY"))
     if not secret:  # everybody could derive the key

@@ -18,7 +18,9 @@ import hmac
 import secrets
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy import gssapi
 
 from coord.base.host.installer import install_command
 from coord.base.wire.digest_md5 import (
@@ -32,9 +34,6 @@ from coord.base.wire.digest_md5 import (
 )
 from coord.base.wire.errors import AuthFailed
 from coord.core.operations.login import Login
-
-if TYPE_CHECKING:
-    import gssapi
 
 NAMES: Final = ("name/host@REALM", "name@REALM", "name/host", "name")
 """The forms in which ACLs can name a Kerberos principal."""
@@ -98,8 +97,6 @@ class TicketLogin(Login):
 
     def step(self, token: bytes) -> tuple[bytes | None, str | None]:
         """Accept the ticket, then agree on no security layer."""
-        import gssapi
-
         context = self._context
         try:
             if not context.complete:

@@ -10,6 +10,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import BinaryIO, Final
 
+lazy import cramjam
+
 MAGIC: Final = b"\x82SNAPPY\0"
 _HEAD_SIZE: Final = 16
 _BLOCK_MAX: Final = 64 << 20
@@ -35,8 +37,6 @@ def blocks_in(file: BinaryIO) -> Iterator[bytes]:
 
 
 def _expanded(block: bytes) -> bytes:
-    import cramjam  # imported late: a replica has no use for it
-
     with suppress(cramjam.DecompressionError):
         if cramjam.snappy.decompress_raw_len(block) <= _BLOCK_MAX:
             return bytes(cramjam.snappy.decompress_raw(block))

@@ -12,14 +12,24 @@ import sys
 from base64 import b64decode, b64encode
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+
+lazy import attrs
 
 from coord.base.text.difference import difference
 from coord.base.text.short_difference import shortened
-
-if TYPE_CHECKING:
-    from coord.server.history.changes import ZnodeChange
-    from coord.server.history.reading import ZnodeHistory
+lazy from coord.base.wire.errors import NoAuth
+lazy from coord.base.wire.records import Id
+lazy from coord.core.state.genesis import NewerReleaseError
+lazy from coord.core.state.record import NodeKind
+lazy from coord.server.backups.followed_backup import FollowedBackupError
+lazy from coord.server.history.changes import Gap, ZnodeChange
+lazy from coord.server.history.merging import is_complete, merged
+lazy from coord.server.history.queries import decoded
+lazy from coord.server.history.reading import NoSuchVersion, ZnodeHistory, read_history
+lazy from coord.server.history.tidying import marks_in
+lazy from coord.server.history.visibility import Visibility
+lazy from coord.server.storage.errors import StorageError
 
 CHANGES_MAX: Final = 50
 LINES_MAX: Final = 400
@@ -34,11 +44,6 @@ CLOSED: Final = "the ACL of {} does not let this user read it. Sign in as a user
 
 def kept_history(answers: list[Any], path: str, zxid: int | None) -> dict[str, Any]:
     """Describe the history that the replicas have answered, as `_described` does."""
-    from coord.base.wire.errors import NoAuth
-    from coord.server.backups.followed_backup import FollowedBackupError
-    from coord.server.history.merging import is_complete, merged
-    from coord.server.history.queries import decoded
-
     best = merged(answers)
     try:
         result = _described(decoded(json.dumps(best).encode(), path, str), zxid)
@@ -62,16 +67,6 @@ def history(
     `live` is the czxid, the ACL and the mzxid of the present znode. `marks` are the ensemble's
     requests to forget, which a backup that has stopped does not have.
     """
-    import attrs
-
-    from coord.base.wire.records import Id
-    from coord.core.state.genesis import NewerReleaseError
-    from coord.server.history.changes import Gap
-    from coord.server.history.reading import read_history
-    from coord.server.history.tidying import marks_in
-    from coord.server.history.visibility import Visibility
-    from coord.server.storage.errors import StorageError
-
     try:
         past = read_history(Path(folder), path).forgetting(marks_in(list(marks)))
     except (StorageError, NewerReleaseError, ValueError, OSError) as error:
@@ -90,10 +85,6 @@ def history(
 
 def _described(past: "ZnodeHistory", zxid: int | None) -> dict[str, Any]:
     """Return the newest changes of a znode, or with `zxid` the data and ACL of one version."""
-    from coord.core.state.record import NodeKind
-    from coord.server.history.changes import Gap
-    from coord.server.history.reading import NoSuchVersion
-
     if zxid is None:
         return {
             "older": max(0, len(past.events) - CHANGES_MAX),
