@@ -63,7 +63,7 @@ class Target:
         return self.processor == platform.machine()
 
     @property
-    def native(self) -> "Target":
+    def native(self) -> Target:
         return Target(self.python, platform.machine())
 
 

@@ -43,7 +43,7 @@ class Stopwatch:
         self._operations = operations
         self.microseconds = 0.0
 
-    def __enter__(self) -> "Stopwatch":
+    def __enter__(self) -> Stopwatch:
         self._began = time.process_time()
         return self
 

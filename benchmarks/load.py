@@ -353,7 +353,7 @@ class Synchronous:
 
 def pipeline(
     connection: LoadSession, batches: Iterator[EncodedRequests], depth: int
-) -> "Pipeline | Synchronous":
+) -> Pipeline | Synchronous:
     """Start sending endless batches of requests on a connection, with `depth` in flight."""
     return Synchronous(connection, batches) if depth == 1 else Pipeline(connection, batches, depth)
 

@@ -38,7 +38,7 @@ def short(value: float) -> str:
     return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
 
 
-def mark(axes: "Axes", place: int, values: Mapping[str, float]) -> None:
+def mark(axes: Axes, place: int, values: Mapping[str, float]) -> None:
     """Draw one row of a panel: a point for each system, labelled with its value."""
     kinds = sorted(values, key=values.__getitem__)
     axes.plot([values[kinds[0]], values[kinds[-1]]], [place, place], color="#bbbbbb", zorder=1)
@@ -58,7 +58,7 @@ def mark(axes: "Axes", place: int, values: Mapping[str, float]) -> None:
         )
 
 
-def panel(axes: "Axes", table: Sequence[Mapping[str, Any]], figure: str) -> None:
+def panel(axes: Axes, table: Sequence[Mapping[str, Any]], figure: str) -> None:
     """Draw one measured figure, such as throughput, for every row, on a logarithmic scale."""
     for place, entry in enumerate(table):
         mark(axes, place, {kind: entry[kind][figure] for kind in STYLES if kind in entry})

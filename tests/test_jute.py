@@ -65,7 +65,7 @@ class Backwards:
         return struct.pack("<H", self.number)
 
     @classmethod
-    def from_jute(cls, data: bytes, offset: int) -> tuple["Backwards", int]:
+    def from_jute(cls, data: bytes, offset: int) -> tuple[Backwards, int]:
         return cls(struct.unpack_from("<H", data, offset)[0]), offset + 2
 
 

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from multiprocessing.connection import Connection
-from typing import Concatenate, ParamSpec, TypeVar
+from typing import Concatenate
 
 from benchmarks import workloads
 from benchmarks.fleet.clients import (
@@ -23,9 +23,6 @@ READS_PER_S = 1000
 READERS = 30
 HOSTS = 200
 WRITERS_HOST = "127.0.2.1"
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class LoadGenerator:
@@ -102,7 +99,7 @@ class RemoteGenerator:
     def __init__(self, orders: Connection) -> None:
         self._orders = orders
 
-    def call(
+    def call[**P, T](
         self, method: Callable[Concatenate[LoadGenerator, P], T], *args: P.args, **kwargs: P.kwargs
     ) -> T:
         self._orders.send((method, args, kwargs))

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from multiprocessing.connection import Connection
-from typing import Concatenate, ParamSpec, TypeVar
+from typing import Concatenate
 
 import attrs
 
@@ -29,9 +29,6 @@ ZNODES_PER_TRANSACTION = 25
 FILLERS = 8
 """How many transactions are in flight while the tree is filled."""
 FAILURES = (client.ZooKeeperError, TimeoutError)
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 @attrs.define
@@ -160,7 +157,7 @@ class Programs:
 
     _orders: Connection
 
-    def call(
+    def call[**P, T](
         self, method: Callable[Concatenate[Site, P], T], *args: P.args, **kwargs: P.kwargs
     ) -> T:
         """Call a method of `Site` in the site's process, and return its result."""

@@ -20,7 +20,7 @@ from datetime import timedelta
 from functools import partial, wraps
 from importlib import import_module
 from pathlib import Path
-from typing import Any, Final, Literal, TypedDict, TypeVar, get_args
+from typing import Any, Final, Literal, TypedDict, get_args
 from urllib.parse import parse_qsl, quote, unquote
 
 import attrs
@@ -42,9 +42,6 @@ from coord.client._base.inputs.acls import OPEN_ACL, default_acl_of
 from coord.client._base.runtime.tls_stream import TlsStream
 from coord.client._base.session import Prove
 lazy from coord.base.text.env_file_reader import is_read, with_env_file
-
-Record = TypeVar("Record", bound=attrs.AttrsInstance)
-Choice = TypeVar("Choice", bound=str)
 
 
 class ClientConfigError(PicklableError, ValueError):
@@ -89,7 +86,7 @@ def _faults_of(key: str, error: ValueError) -> list[str]:
     return error.below(key) if isinstance(error, ClientConfigError) else [f"{key}: {error}"]
 
 
-def structure(cls: type[Record], raw: Mapping[str, Any]) -> Record:
+def structure[Record: attrs.AttrsInstance](cls: type[Record], raw: Mapping[str, Any]) -> Record:
     """Build a record from a mapping. An unknown key is a fault; a missing required one is None."""
     fields = attrs.fields_dict(cls)
     known = ", ".join(fields)
@@ -149,7 +146,7 @@ class Hosts:
     """The prefix of every path on the servers; "" for none."""
 
     @classmethod
-    def parse(cls, text: str) -> "Hosts":
+    def parse(cls, text: str) -> Hosts:
         """Take apart "host:port,host:port/chroot"; an IPv6 address stands in brackets.
 
         "_service._tcp.name/chroot" stands for the servers that the DNS has for that service.
@@ -413,7 +410,7 @@ def _settings_in(
     return found, unknown
 
 
-def unread_variables(config: "ClientConfig", environ: Mapping[str, str]) -> list[str]:
+def unread_variables(config: ClientConfig, environ: Mapping[str, str]) -> list[str]:
     """Return the names of the TLS variables whose settings `config` lacks, then COORD_AUTH's."""
     if env_file_in(environ):
         return [ENV_FILE] if _may_lack_tls_of_file(config, environ) else []
@@ -429,7 +426,7 @@ def unread_variables(config: "ClientConfig", environ: Mapping[str, str]) -> list
     return [PREFIX + name.upper() for name in unread]
 
 
-def _may_lack_tls_of_file(config: "ClientConfig", environ: Mapping[str, str]) -> bool:
+def _may_lack_tls_of_file(config: ClientConfig, environ: Mapping[str, str]) -> bool:
     """A client that names its servers must not read COORD_ENV_FILE, so this may have to guess."""
     with suppress(ClientConfigError):
         if is_read(env_file_in(environ)):
@@ -463,7 +460,7 @@ def _meaning(name: str, text: str) -> object:
     return bare
 
 
-def config_with(environ: Mapping[str, str], replaced: Mapping[str, str]) -> "ClientConfig":
+def config_with(environ: Mapping[str, str], replaced: Mapping[str, str]) -> ClientConfig:
     """Read the settings as `from_env` does, but replace some variables, even those of a file."""
     variables = {**variables_of(environ), **replaced}
     try:
@@ -628,7 +625,7 @@ def _prove(value: Prove) -> Prove:
     return _read_choice(value, get_args(Prove))
 
 
-def _read_choice(value: Choice, choices: tuple[str, ...]) -> Choice:
+def _read_choice[Choice: str](value: Choice, choices: tuple[str, ...]) -> Choice:
     if value not in choices:
         raise ValueError(f"this setting must be {' or '.join(map(repr, choices))}, not {value!r}")
     return value
@@ -706,7 +703,7 @@ class ClientConfig:
         ClientConfig.__init__(self, **state)
 
     @classmethod
-    def of(cls, source: "str | ClientConfig") -> "ClientConfig":
+    def of(cls, source: str | ClientConfig) -> ClientConfig:
         """Return the configuration of a URL or a connection string.
 
             config = ClientConfig.of("zk://a:2181,b:2181/app?timeout=6s")
@@ -720,7 +717,7 @@ class ClientConfig:
         return cls.from_url(source) if isinstance(source, str) else cls(source)
 
     @classmethod
-    def from_toml(cls, path: str | Path) -> "ClientConfig":
+    def from_toml(cls, path: str | Path) -> ClientConfig:
         """Read the TOML file at `path`. Its keys are the fields; `tls` is a table, `auth` an array.
 
         async with connect(ClientConfig.from_toml("client.toml"), session_timeout=6) as zk:
@@ -733,7 +730,7 @@ class ClientConfig:
         return structure(cls, raw)
 
     @classmethod
-    def from_env(cls, environ: Mapping[str, str] | None = None) -> "ClientConfig":
+    def from_env(cls, environ: Mapping[str, str] | None = None) -> ClientConfig:
         """Read COORD_HOSTS and the other variables from `environ`; None: from the process's own.
 
             environ = {"COORD_HOSTS": "a:2181,b:2181/app", "COORD_SESSION_TIMEOUT": "6s"}
@@ -767,7 +764,7 @@ class ClientConfig:
         return config
 
     @classmethod
-    def from_url(cls, url: str) -> "ClientConfig":
+    def from_url(cls, url: str) -> ClientConfig:
         """Read the servers, the chroot and the settings from `url`.
 
             config = ClientConfig.from_url("zk://a:2181,b:2181/app?timeout=6s&when_away=fail")

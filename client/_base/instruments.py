@@ -6,15 +6,12 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from inspect import iscoroutine
-from typing import TypeVarTuple
 
 import attrs
 import trio
 
 from coord.base.frozen import frozen
 from coord.base.wire.numbers import EventType, OpCode
-
-Arguments = TypeVarTuple("Arguments")
 
 _log = logging.getLogger("coord.client.instruments")
 
@@ -236,13 +233,13 @@ class Instruments(list[Instrument]):
         finally:
             self.tell_only(present, Instrument.lock_wait_ended, wait, outcome, clock() - began)
 
-    def tell(
+    def tell[*Arguments](
         self, method: Callable[[Instrument, *Arguments], None], *arguments: *Arguments
     ) -> None:
         """Call a method of `Instrument` on each instrument, and drop those that raise."""
         self.tell_only(self.copy(), method, *arguments)
 
-    def tell_only(
+    def tell_only[*Arguments](
         self,
         chosen: Iterable[Instrument],
         method: Callable[[Instrument, *Arguments], None],
@@ -353,7 +350,7 @@ class Timing:
         """The mean of all times; 0 while there is none."""
         return self.seconds / self.count if self.count else 0.0
 
-    def _plus(self, seconds: float) -> "Timing":
+    def _plus(self, seconds: float) -> Timing:
         """Return a copy with one more duration."""
         return Timing(self.count + 1, self.seconds + seconds)
 

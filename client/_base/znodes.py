@@ -197,7 +197,7 @@ class Nodes:
         """That of the present state. Each `Tree` refers to that of its own state."""
         self._earlier: list[weakref.ref[Undo]] = []
 
-    def updated(self, changes: Mapping[str, Znode | None]) -> "Nodes":
+    def updated(self, changes: Mapping[str, Znode | None]) -> Nodes:
         """Put these znodes, and remove those that are None. No `Tree` changes.
 
         Returns this object, or a copy if the trees' records would cost more than that.
@@ -235,7 +235,7 @@ class Nodes:
         if not names:
             del self.names[parent]
 
-    def copy(self) -> "Nodes":
+    def copy(self) -> Nodes:
         """Return another with the same content."""
         other = Nodes()
         other.znodes = self.znodes.copy()

@@ -91,7 +91,7 @@ def was_stalled(error: object) -> bool:
     return hasattr(error, "_is_stalled")
 
 
-def service_of(host: str) -> "SrvRecords | None":
+def service_of(host: str) -> SrvRecords | None:
     """Return the SRV records of a service name; None for a host."""
     if not is_service(host):
         return None
@@ -173,7 +173,7 @@ def _has_own_resolver() -> bool:
     return resolver is not None
 
 
-async def takes_writes(servers: "ServerList", route: Route) -> bool:
+async def takes_writes(servers: ServerList, route: Route) -> bool:
     """Ask a server whether it has a leader, on a connection without a session."""
     answer = b""
     with trio.move_on_after(ATTEMPT_SECONDS), contextlib.suppress(*_DIAL_FAILURES):

@@ -53,7 +53,7 @@ class CacheView(threading.local):
         self._listed_at = 0.0
         self._waits = 0
 
-    def read(self, loop: Any, member: "partial[Any]") -> Any:
+    def read(self, loop: Any, member: partial[Any]) -> Any:
         """Answer a call of a member of the cache. loop: the caller's event loop, or None."""
         self._cache._calls.loop.refuse_if_aborted()  # noqa: SLF001
         name = member.func.__name__

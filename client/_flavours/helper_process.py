@@ -83,7 +83,7 @@ class _State(Enum):
 class _Holder:
     """Takes the lock, and keeps it for as long as the program needs it."""
 
-    def __init__(self, request: Request, board: Board, link: "Connection[Any, Any]") -> None:
+    def __init__(self, request: Request, board: Board, link: Connection[Any, Any]) -> None:
         self._request = request
         self._board = board
         self._link = link

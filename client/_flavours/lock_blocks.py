@@ -37,7 +37,7 @@ def new_block(
 class _Life(BridgedCall):
     """A bridged call that begins without a task."""
 
-    block: "LockBlock | None" = None
+    block: LockBlock | None = None
     """The block, until a task takes over or the call ends."""
 
     def _send(self) -> None:

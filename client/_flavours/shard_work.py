@@ -36,7 +36,7 @@ class Launch:
         self.body.thread.soon(self._begun.set)
         return True
 
-    async def run(self, start: Callable[["Launch"], Any]) -> None:
+    async def run(self, start: Callable[[Launch], Any]) -> None:
         """Have the caller call `start`, and wait until the work has ended or cannot begin."""
         # A caller that gives up ends the body of its latest visit, so that is not the work's body.
         HOME.get()(Visit(partial(start, self), Body(self.body.thread, nothing)))

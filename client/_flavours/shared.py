@@ -51,7 +51,7 @@ LASTING = (Client.barrier, Client.counter, Client.fence, Client.queue, Client.ty
 class _Lasting:
     """A shared client's queue, counter or similar object. It connects at its first use."""
 
-    def __init__(self, client: "Sharing", make: Callable[[Client], Any]) -> None:
+    def __init__(self, client: Sharing, make: Callable[[Client], Any]) -> None:
         self._client = client
         self._make = make
         self._made: tuple[Client, Any] | None = None
@@ -85,7 +85,7 @@ def _lasting(flavour: Flavour, function: Callable[..., Any]) -> Callable[..., An
     cls = type(remote.__name__, (_Lasting, remote), members)
 
     @wraps(function)
-    def method(client: "Sharing", *arguments: Any, **options: Any) -> Any:
+    def method(client: Sharing, *arguments: Any, **options: Any) -> Any:
         return cls(client, lambda target: function(target, *arguments, **options))
 
     method.__doc__ = flavour.explain(function.__doc__)
@@ -206,7 +206,7 @@ class Sharing:
         sharing._users.add(None)
         return (sharing._use() or sharing._open())[1]
 
-    def _in(self, interception: Interception | None) -> "Sharing":
+    def _in(self, interception: Interception | None) -> Sharing:
         notice_fork()
         return self if interception is None else self._stand_in(interception)
 
@@ -239,7 +239,7 @@ class Sharing:
             opened[0].body.end(Value(None))
         self._opening.release()
 
-    def _stand_in(self, interception: Interception) -> "Sharing":
+    def _stand_in(self, interception: Interception) -> Sharing:
         interception.refuse_fork()
         if (found := _stand_ins.get((self, interception))) is None:
             new = Sharing(self._config, interception)
@@ -329,7 +329,7 @@ class Sharing:
                 # Close the failed client, or it would keep reconnecting.
                 opened[0].body.end(Value(None))
 
-    def _early(self) -> "Sharing":
+    def _early(self) -> Sharing:
         """Return the shared client for these settings that does not wait for a session."""
         return self
 

@@ -53,7 +53,7 @@ class _Exit:
     def __init__(self, leave: Callable[..., bool]) -> None:
         self._leave = leave
 
-    def __get__(self, scope: "ThreadScope | None", cls: type) -> Callable[..., bool]:
+    def __get__(self, scope: ThreadScope | None, cls: type) -> Callable[..., bool]:
         if scope is None:
             return self._leave
         leave = partial(self._leave, scope)

@@ -15,7 +15,7 @@ from functools import partial
 from inspect import isawaitable
 from itertools import takewhile
 from traceback import format_exception
-from typing import Any, Generic, Protocol, TypeVar, cast
+from typing import Any, Protocol, cast
 
 import attrs
 import trio
@@ -97,8 +97,6 @@ class Flag(Protocol):
     def is_set(self) -> bool:
         """Whether the event has happened."""
 
-
-Result = TypeVar("Result")
 
 RESIGNED_SECONDS = 1.0
 """How long a leader that has resigned waits before it rejoins the election."""
@@ -318,7 +316,7 @@ def _succession(contenders: list[Contender]) -> deque[Contender]:
     return deque(contenders[: ours + 1])
 
 
-class Candidate(Generic[Result]):
+class Candidate[Result]:
     """One call of `run_leader`.
 
     1. After a loss or a resignation, the candidate rejoins the election and runs the work again.

@@ -151,7 +151,7 @@ class Lease(RenewedHold):
     seconds: float
     """How long each renewal lasts."""
     _own: LeaseTerm = attrs.field(kw_only=True, repr=False)  # type: ignore[mutable-override]
-    _source: "LeaseContender" = attrs.field(kw_only=True, repr=False)  # type: ignore[mutable-override]
+    _source: LeaseContender = attrs.field(kw_only=True, repr=False)  # type: ignore[mutable-override]
 
     @property
     def scope(self) -> trio.CancelScope:

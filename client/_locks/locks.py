@@ -10,7 +10,6 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from datetime import timedelta
 from functools import partial
-from typing import TypeVar
 
 import attrs
 import trio
@@ -213,10 +212,9 @@ class ReadHeld(Held):
         return noticing_use(hold(Held, self.path, queue, timeout), queue.calls.loop)
 
 
-AnyHeld = TypeVar("AnyHeld", bound=Held)
-
-
-def hold(cls: type[AnyHeld], path: str, source: Acquirer, timeout: object = None) -> Scope[AnyHeld]:
+def hold[AnyHeld: Held](
+    cls: type[AnyHeld], path: str, source: Acquirer, timeout: object = None
+) -> Scope[AnyHeld]:
     """Acquire a lock, a permit or a leadership, and hold it while the body runs.
 
     timeout: as the user has passed it to `Client.lock`.
@@ -231,7 +229,7 @@ def hold(cls: type[AnyHeld], path: str, source: Acquirer, timeout: object = None
     return Scope(block)
 
 
-def _entering(
+def _entering[AnyHeld: Held](
     cls: type[AnyHeld], path: str, source: Acquirer, deadlines: Deadlines
 ) -> Steps[AnyHeld]:
     loop = source.calls.loop

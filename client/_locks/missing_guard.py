@@ -14,7 +14,7 @@ script, and waits for the lock, while the parent waits for the worker. Other wai
 import threading
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
@@ -31,7 +31,6 @@ LOOK_SECONDS = 2.5
 SHORT_TIMEOUT_SECONDS: Final = 10.0
 LAST_LOOK_SECONDS: Final = 5.0
 
-T = TypeVar("T")
 Look = Callable[[], Awaitable[LockDescription]]
 
 
@@ -46,7 +45,7 @@ def look_at(source: Acquirer, path: str) -> Look:
     return partial(describe, LockQueue(*shared, source.prove, full, LOCKS["coord"], b""), path, 0)
 
 
-async def unless_parent_holds(
+async def unless_parent_holds[T](
     wait: Callable[[], Awaitable[T]], path: str, look: Look, until: float
 ) -> T:
     """Return the result of a wait for a hold, or raise MissingGuardError.

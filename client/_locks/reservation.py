@@ -178,7 +178,7 @@ class Reserver(Acquirer):
     @scope
     async def entered(
         self, secret: str, takeover_ms: int, deadlines: Deadlines
-    ) -> AsyncIterator["Reservation"]:
+    ) -> AsyncIterator[Reservation]:
         """Renew a reservation while the body runs. If the body never starts, do not release it."""
         block = 1 + int.from_bytes(os.urandom(7))
         loop = self.calls.loop
@@ -209,7 +209,7 @@ class Reserver(Acquirer):
 
     async def _enter(
         self, own: OwnReservation, entry: Entry, takeover_ms: int, deadlines: Deadlines
-    ) -> "Reservation":
+    ) -> Reservation:
         key = own.key
         path = self.calls.user_path(self.parent)
         while await entry.attempt(takeover_ms, deadlines) == Stage.REFUSED:

@@ -3,17 +3,13 @@
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TypeVar, TypeVarTuple
 
 import trio
 
 from coord.client._process.exit_and_fork import FORGETTERS, PROCESS, THREAD_NAME
 
-Result = TypeVar("Result")
-Arguments = TypeVarTuple("Arguments")
 
-
-async def run_blocking(
+async def run_blocking[*Arguments, Result](
     function: Callable[[*Arguments], Result], *arguments: *Arguments, is_pooled: bool = True
 ) -> Result:
     """Run a function in a worker thread. If the call is cancelled, the function runs on.
@@ -30,7 +26,7 @@ async def run_blocking(
 
 
 @trio.lowlevel.disable_ki_protection  # so that Ctrl-C can end an endless loop in `function`
-async def run_users_code(
+async def run_users_code[*Arguments, Result](
     function: Callable[[*Arguments], Result], *arguments: *Arguments
 ) -> Result:
     """Run a codec or a validator, but not in the thread that all threads and event loops share."""

@@ -85,7 +85,7 @@ class Instance:
         if not isinstance(labels, dict) or not all(type(v) is str for v in labels.values()):
             raise ValueError(f"labels must be a dict of strings, not {labels!r:.40}")
 
-    def drain(self) -> "Instance":
+    def drain(self) -> Instance:
         """Return a copy that is draining."""
         return attrs.evolve(self, draining=True)
 
@@ -94,7 +94,7 @@ class Instance:
         return json.dumps({key: getattr(self, key) for key in _KEYS}).encode()
 
     @classmethod
-    def decode(cls, name: str, data: bytes) -> "Instance":
+    def decode(cls, name: str, data: bytes) -> Instance:
         """Return the instance that a znode of this `name` and `data` describes.
 
             data, _ = await zk.get("/services/web/a")

@@ -142,7 +142,7 @@ class Claim(Held):
     print(claim.is_finished)
     """
 
-    _source: "Claims" = attrs.field(kw_only=True, repr=False)  # type: ignore[mutable-override]
+    _source: Claims = attrs.field(kw_only=True, repr=False)  # type: ignore[mutable-override]
     _own: Claimed = attrs.field(kw_only=True, repr=False)  # type: ignore[mutable-override]
     _is_finishing: bool = attrs.field(default=False, init=False)
     _is_finished: bool = attrs.field(default=False, init=False)

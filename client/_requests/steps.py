@@ -18,15 +18,13 @@ import math
 from collections.abc import Awaitable, Callable, Generator
 from contextlib import suppress
 from heapq import heapify, heappop, heappush
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 import trio
 
 from coord.client._base.runtime.parking import park
 from coord.client._base.runtime.spawning import spawn
 from coord.client._connection.pipeline import Pending
-
-Result = TypeVar("Result")
 
 
 class Flag:
@@ -60,7 +58,7 @@ class Flag:
 
 TaskStep = Callable[[], Awaitable[Any]]
 Step = Pending | Flag | TaskStep | None
-Steps = Generator[Step, Any, Result]
+type Steps[Result] = Generator[Step, Any, Result]
 Soon = Callable[[Callable[[], None]], object]
 
 _DISCARDED_MAX: Final = 64
@@ -71,7 +69,7 @@ _BEGIN = Flag()
 _BEGIN.set()
 
 
-class Run(Generic[Result]):
+class Run[Result]:
     """Steps that are under way."""
 
     __slots__ = ("_error", "_result", "_soon", "_step", "_steps", "_then", "has_ended")

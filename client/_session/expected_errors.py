@@ -6,12 +6,10 @@ parent after NoNode. Recipes do so throughout. The basic operations mark such st
 
 from collections.abc import Awaitable
 from contextvars import ContextVar
-from typing import Final, TypeVar
+from typing import Final
 
 from coord.base.wire.errors import BadVersion, NodeExists, NoNode, NotEmpty, NoWatcher
 from coord.base.wire.numbers import OpCode
-
-Result = TypeVar("Result")
 
 _STATES: Final = frozenset(
     each.code for each in (BadVersion, NodeExists, NoNode, NotEmpty, NoWatcher)
@@ -37,7 +35,7 @@ class Trying:
         _HANDLED.set(self._outer)  # `reset` would fail if the collector closes the coroutine
 
 
-async def with_missing_parent(creating: Awaitable[Result]) -> Result:
+async def with_missing_parent[Result](creating: Awaitable[Result]) -> Result:
     """Await a create whose caller handles NoNode, but not NodeExists."""
     with Trying(frozenset({NoNode.code})):
         return await creating

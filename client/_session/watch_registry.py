@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from itertools import chain
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import trio
 
@@ -73,9 +73,6 @@ class Waiter:
         if self._news is None:
             self._news = trio.Event()
         return self._news.wait()
-
-
-Who = TypeVar("Who", Waiter, EventListener)
 
 
 class WatchRegistry:
@@ -267,7 +264,7 @@ class WatchRegistry:
             path = parent_of(path)
 
     @staticmethod
-    def _remove(table: dict[str, list[Who]], who: Who) -> bool:
+    def _remove[Who: (Waiter, EventListener)](table: dict[str, list[Who]], who: Who) -> bool:
         others = table.get(who.path, [])
         if who not in others:
             return False

@@ -24,7 +24,7 @@ from collections.abc import Callable, Mapping, Sequence
 from copy import copy
 from datetime import timedelta
 from inspect import isawaitable, isroutine
-from typing import Any, Generic, NamedTuple, Self, TypeVar
+from typing import Any, NamedTuple, Self
 from weakref import WeakSet
 
 import attrs
@@ -63,8 +63,6 @@ from coord.client._settings.releases import (
     release_of,
 )
 from coord.client._watches.watches import ChildrenWatch, Iteration, Watch
-
-Settings = TypeVar("Settings")
 
 START_SECONDS = 3.0
 """How long silent servers have before a reader starts from its cache file."""
@@ -116,7 +114,7 @@ class NotReady(RuntimeError):  # noqa: N818  (a public name)
 
 
 @frozen
-class BadConfig(Generic[Settings]):
+class BadConfig[Settings]:
     """The configuration is missing or invalid. `last_good` has the previous valid one.
 
     async for settings in zk.config("/app/settings", Settings):
@@ -289,7 +287,7 @@ class ConfigReader:
         self.source.watch.stop()
         self.news.set()
 
-    def inherit(self, parent: "ConfigReader") -> None:
+    def inherit(self, parent: ConfigReader) -> None:
         """Begin with what another reader knew at the fork, or when its client gave up."""
         self.valid = parent.valid
         self._decode = parent._decode  # which has parsed the files that have not changed since
@@ -602,7 +600,7 @@ class ConfigReader:
             await news.wait()
 
 
-class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Unpicklable, Generic[Settings]):
+class ConfigWatch[Settings](Iteration["Settings | BadConfig[Settings]"], Unpicklable):
     """A configuration that stays valid and fresh while a block runs. `zk.config` makes one.
 
         async with zk.config("/settings", Settings) as config:
@@ -669,7 +667,7 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Unpicklable, Gene
         if not (self._outlives_references or self._is_closed or self._calls.loop.is_forked):
             self.stop()
 
-    def _take_over_from(self, parent: "ConfigWatch[Settings]") -> bool:
+    def _take_over_from(self, parent: ConfigWatch[Settings]) -> bool:
         """Take over a watch after a fork or a `connect_timeout`; return whether it reads."""
         self._reader.inherit(parent._reader)
         if not parent._calls.loop.is_forked:
@@ -807,7 +805,7 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Unpicklable, Gene
         return await self._next_for(self)
 
     async def _next_for(
-        self, consumer: "Self | ConfigLoop[Settings]"
+        self, consumer: Self | ConfigLoop[Settings]
     ) -> Settings | BadConfig[Settings]:
         reader = self._reader
         self._outlives_references = False
@@ -821,7 +819,7 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Unpicklable, Gene
         return reader.refused or self._latest()
 
 
-class ConfigLoop(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]):
+class ConfigLoop[Settings](Iteration["Settings | BadConfig[Settings]"]):
     """One loop over a configuration (rule 5)."""
 
     def __init__(self, watch: ConfigWatch[Settings]) -> None:

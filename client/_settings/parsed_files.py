@@ -22,7 +22,7 @@ class _Parsed(NamedTuple):
 class ParsedFiles:
     """Parses the files of one release for one reader."""
 
-    def __init__(self, before: "ParsedFiles | None" = None) -> None:
+    def __init__(self, before: ParsedFiles | None = None) -> None:
         """before: that of the previous release. What this release lacks is forgotten."""
         self._found: dict[object, _Parsed] = {}
         self._before = {} if before is None else before._found  # noqa: SLF001

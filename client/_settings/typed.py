@@ -23,7 +23,7 @@ znode that is replaced between the comparison and the write.
 
 from collections.abc import Callable, Sequence
 from inspect import isawaitable
-from typing import Any, Generic, TypeVar, overload
+from typing import Any, overload
 
 import trio
 
@@ -50,11 +50,9 @@ from coord.client._znodes.backoff import Backoff
 from coord.client._znodes.operations import Operations
 from coord.client._znodes.transactions import Guard, demanded
 
-T = TypeVar("T")
-
 
 @frozen
-class Found(Generic[T]):
+class Found[T]:
     """A znode as it was read.
 
     found = await service.get()
@@ -67,7 +65,7 @@ class Found(Generic[T]):
     """Its Stat. An update with `since` is conditional on this version."""
 
 
-class Typed(Generic[T]):
+class Typed[T]:
     """A znode whose data are an object of a class. `zk.typed` makes one; it keeps nothing open.
 
     service = zk.typed("/services/api", Service)

@@ -98,7 +98,7 @@ class Cache(Mapping[str, Znode]):
         """
         return self._feed.mirror.tree()
 
-    def states(self) -> "CacheStates":
+    def states(self) -> CacheStates:
         """Iterate over the states: the current one at once, then the latest after each change.
 
             async for tree in cache.states():

@@ -117,7 +117,7 @@ class Known(NamedTuple):
     pzxid: int
 
     @classmethod
-    def of(cls, stat: Stat) -> "Known":
+    def of(cls, stat: Stat) -> Known:
         """Return what a Stat tells."""
         return cls(stat.czxid, stat.mzxid, stat.pzxid)
 

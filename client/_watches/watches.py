@@ -12,7 +12,7 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import ClassVar, Generic, Self, TypeVar
+from typing import ClassVar, Self
 
 import trio
 
@@ -24,10 +24,8 @@ from coord.client._base.znodes import Tree, Znode, is_mark, writing
 from coord.client._requests.calls import Calls
 from coord.client._watches.feed import Feed
 
-Item = TypeVar("Item")
 
-
-class Iteration(Curated, Generic[Item]):
+class Iteration[Item](Curated):
     """An async iterator over changes. Close it, or just drop it."""
 
     _is_closed = True
@@ -61,7 +59,7 @@ class Iteration(Curated, Generic[Item]):
     def _behind_since(self) -> float | None:
         return None
 
-    def __aiter__(self) -> "Iteration[Item]":
+    def __aiter__(self) -> Iteration[Item]:
         return self
 
     async def __anext__(self) -> Item:
@@ -121,7 +119,7 @@ class Iteration(Curated, Generic[Item]):
         raise NotImplementedError
 
 
-class ZnodeWatch(Iteration[Item | None]):
+class ZnodeWatch[Item](Iteration[Item | None]):
     """Reads one znode after each change; yields None while it is missing."""
 
     _kind: ClassVar[WatcherType]

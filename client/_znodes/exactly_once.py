@@ -21,7 +21,7 @@ finds no mark after half an hour raises OutcomeUnknown.
 
 from contextlib import suppress
 from functools import partial
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import attrs
 
@@ -36,8 +36,6 @@ from coord.client._base.znodes import MARK, Stat, new_marker
 from coord.client._requests import lost_replies
 from coord.client._requests.calls import Calls
 from coord.client._znodes import multi
-
-T = TypeVar("T")
 
 PREFIX = "op-"
 """Begins the marks of all versions of this library."""
@@ -103,7 +101,7 @@ class Operation:
             if not is_retried:
                 self.calls.loop.discard(self.mark)
 
-    async def replace(self, stat: Stat, value: T, data: bytes, *guards: MultiOperation) -> T:
+    async def replace[T](self, stat: Stat, value: T, data: bytes, *guards: MultiOperation) -> T:
         """Attempt to set the folder's data, if the folder still has the version in `stat`.
 
         Return the `value` passed to the attempt that was applied, which may be an earlier one.

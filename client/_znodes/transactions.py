@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from datetime import timedelta
 from functools import partial
 from operator import methodcaller
-from typing import Any, Generic, Protocol, Self, TypeVar, cast
+from typing import Any, Protocol, Self, cast
 
 import attrs
 
@@ -42,9 +42,6 @@ from coord.client._connection.pipeline import Decode, Pending, new_sync
 from coord.client._process.interception import notice_call
 from coord.client._requests.calls import Calls, create_flag, ms_of_ttl
 from coord.client._requests.versions import explain_version, version_reasons
-
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 
 
 class Paths(Protocol):
@@ -135,7 +132,7 @@ def replies_of(answer: MultiReply, operations: Sequence[MultiOperation], calls: 
     return replies
 
 
-class Collector(Forgettable, Generic[Item]):
+class Collector[Item](Forgettable):
     """Collects requests until its user sends them."""
 
     def __init__(self, calls: Calls, full: Paths) -> None:
@@ -359,7 +356,7 @@ READS = frozenset({OpCode.GET_DATA, OpCode.EXISTS, OpCode.GET_CHILDREN})
 """Requests that a batch retries when their reply was lost."""
 
 
-class Answer(Pending, Curated, Generic[Result]):
+class Answer[Result](Pending, Curated):
     """One request of a batch and, once the batch is sent, its outcome.
 
     async with zk.batch() as batch:

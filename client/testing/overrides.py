@@ -5,16 +5,14 @@ costs a program nothing outside its tests.
 """
 
 from contextlib import AbstractContextManager
-from typing import Any, Generic, Protocol, Self, TypeVar
+from typing import Any, Protocol, Self
 
 from coord.client._flavours.proxies import Remote
 from coord.client._requests.waiting import seconds_to_wait
 from coord.client._settings.config_watch import BadConfig, ConfigWatch
 
-T = TypeVar("T")
 
-
-class AnyConfigWatch(Protocol[T]):
+class AnyConfigWatch[T](Protocol):
     """A `ConfigWatch` of any flavour."""
 
     @property
@@ -22,7 +20,7 @@ class AnyConfigWatch(Protocol[T]):
         """Unlike `current`, this lets a type checker refuse a value of another class."""
 
 
-def override(config: AnyConfigWatch[T], value: T) -> AbstractContextManager[T]:
+def override[T](config: AnyConfigWatch[T], value: T) -> AbstractContextManager[T]:
     """Give a configuration this value while a block runs, in all threads and in new forks.
 
         config = zk.config("/rate", int)
@@ -45,7 +43,7 @@ def override(config: AnyConfigWatch[T], value: T) -> AbstractContextManager[T]:
     return _OverrideBlock(config, value)
 
 
-class _OverrideBlock(Generic[T]):
+class _OverrideBlock[T]:
     """No `contextmanager`: as a decorator, that would keep a class of tests from running."""
 
     def __init__(self, config: object, value: T) -> None:

@@ -14,10 +14,10 @@ installed files were upgraded. Use attrs' own decorator for a class with a `cach
 that calls `super()` in a property but in no plain method: see `_redirect_super`.
 """
 
+from annotationlib import Format, get_annotations
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
-from inspect import get_annotations
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
@@ -90,7 +90,7 @@ def _deferred(decorator: Callable[..., type], cls: type | None = None, **options
         return partial(_deferred, decorator, **options)
     make: Any = partial(type(cls), cls.__name__, cls.__bases__)
     written = vars(cls).copy()
-    annotations = written.get("__annotations__") or get_annotations(cls)
+    annotations = written.get("__annotations__") or get_annotations(cls, format=Format.FORWARDREF)
     written.update(__annotations__=annotations, __qualname__=cls.__qualname__)
     written.pop("__dict__", None)
     written.pop("__weakref__", None)

@@ -6,11 +6,9 @@ tell the two apart, so it asks the next replica as well, and loses nothing if th
 
 import math
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
-
-Place = TypeVar("Place")
 
 HEDGE_AFTER_S: Final = 5.0
 """The next attempt begins when the newest one has ended, or has made no progress for this long."""
@@ -26,7 +24,7 @@ class Hedge:
         self._starting = trio.CancelScope()
         self._patience_s = math.inf
 
-    async def run(
+    async def run[Place](
         self, attempt: Callable[[Place], Awaitable[None]], places: Iterable[Place]
     ) -> None:
         """Make an attempt at each place, and wait for all. The first error ends them."""

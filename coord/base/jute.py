@@ -65,7 +65,6 @@ _MAY_BE_NOTHING = frozenset({Encoding.TRAILING_BOOL, Encoding.TRAILING_LONG, Enc
 _ENCODERS: dict[type, Callable[[Any], bytes]] = {}
 _DECODERS: dict[type, Callable[[bytes, int], tuple[Any, int]]] = {}
 
-T = TypeVar("T")
 
 Bool = Annotated[bool, Encoding.BOOL]
 Int = Annotated[int, Encoding.INT]
@@ -75,6 +74,7 @@ Text = Annotated[str | None, Encoding.TEXT]
 Name = Annotated[str, Encoding.NAME]
 Buffer = Annotated[bytes | None, Encoding.BUFFER]
 Bytes = Annotated[bytes, Encoding.BYTES]
+T = TypeVar("T")  # a `type` statement would hide the Encoding of these two
 Vector = Annotated[tuple[T, ...] | None, Encoding.VECTOR]
 Items = Annotated[tuple[T, ...], Encoding.ITEMS]
 
@@ -96,7 +96,7 @@ def encode(record: object) -> bytes:
         ) from error
 
 
-def decode(cls: type[T], data: bytes, offset: int = 0) -> tuple[T, int]:
+def decode[T](cls: type[T], data: bytes, offset: int = 0) -> tuple[T, int]:
     """Read the record of class `cls` at `offset`; return it and where it ends."""
     decoder = _DECODERS.get(cls) or _compile_decoder(cls)
     try:
@@ -114,7 +114,7 @@ def compile_codec(cls: type) -> None:
     _compile_decoder(cls)
 
 
-def decode_all(cls: type[T], data: bytes) -> T:
+def decode_all[T](cls: type[T], data: bytes) -> T:
     """Read the record of class `cls` that fills `data` to its last byte."""
     record, end = decode(cls, data)
     if end != len(data):
@@ -133,7 +133,7 @@ class Field:
     name: str
     kind: Any
     """An `Encoding` for values and vectors, else a record class."""
-    item: "Field | None" = None
+    item: Field | None = None
     """The type of a vector's items; None for all other fields."""
 
 

@@ -2,18 +2,16 @@
 
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
-from typing import TypeVar
 
 import trio
-
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 
 AT_ONCE = 200
 """The limit of requests in flight for one call: enough to hide latency, yet fair to other calls."""
 
 
-async def for_each(work: Callable[[Item], Awaitable[object]], items: Collection[Item]) -> None:
+async def for_each[Item](
+    work: Callable[[Item], Awaitable[object]], items: Collection[Item]
+) -> None:
     """Run `work` on each item, `AT_ONCE` at a time. The first error ends all and is raised."""
     left = iter(items)
     errors: list[Exception] = []
@@ -34,7 +32,7 @@ async def for_each(work: Callable[[Item], Awaitable[object]], items: Collection[
         raise errors[0]
 
 
-async def results_of(
+async def results_of[Item, Result](
     work: Callable[[Item], Awaitable[Result]], items: Collection[Item]
 ) -> dict[Item, Result]:
     """Like `for_each`, but return each item's result, in the order of the items."""

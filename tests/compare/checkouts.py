@@ -52,7 +52,7 @@ class Checkout:
         return cls("the work tree", root, covered)
 
     @classmethod
-    def of_revision(cls, revision: str, root: Path, *, beside: "Checkout") -> Self:
+    def of_revision(cls, revision: str, root: Path, *, beside: Checkout) -> Self:
         """Unpack a git revision into `root`, to compare it with the checkout `beside`.
 
         The revision gets the folder tests/compare and coord's `__version__` from `beside`. Servers

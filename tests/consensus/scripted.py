@@ -2,7 +2,7 @@
 
 import random
 from collections.abc import Container
-from typing import Any, TypeVar
+from typing import Any
 
 from coord.core.consensus import messages as m
 from coord.core.consensus.configuration import Configuration, EnsembleMember, MemberRole
@@ -19,7 +19,6 @@ from coord.core.consensus.node import Node
 from coord.core.consensus.settings import NodeSettings, Recovered
 from tests.simulation.disk import SimulatedDisk
 
-Sent = TypeVar("Sent")
 ENSEMBLE = 7
 FIRST = make_epoch(1, 2)
 """The epoch in which replica 2 has founded the ensemble."""
@@ -100,7 +99,7 @@ class ScriptedNode:
         self.node.receive(sender, message)
         self.run()
 
-    def take(self, kind: type[Sent]) -> list[tuple[int, Sent]]:
+    def take[Sent](self, kind: type[Sent]) -> list[tuple[int, Sent]]:
         """Remove the messages of one kind from `sent`, and return them with their receivers."""
         taken = [(peer, message) for peer, message in self.sent if isinstance(message, kind)]
         self.sent = [each for each in self.sent if not isinstance(each[1], kind)]
@@ -144,7 +143,7 @@ class ScriptedNode:
         for peer in self.peers:
             self.hear(peer, m.PreVoteReply(nonce, peer, granted=True, promised=FIRST))
 
-    def lead(self) -> "ScriptedNode":
+    def lead(self) -> ScriptedNode:
         """Make the node the established leader, with all peers caught up."""
         self.stand()
         for peer in self.peers:

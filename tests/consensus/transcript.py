@@ -112,7 +112,7 @@ def ids_in(text: str) -> list[int]:
 class Replica(NodeDriver):
     """A real node with its disk and its clock."""
 
-    def __init__(self, ensemble: "Ensemble", settings: NodeSettings) -> None:
+    def __init__(self, ensemble: Ensemble, settings: NodeSettings) -> None:
         super().__init__()
         self.ensemble, self.settings, self.id = ensemble, settings, settings.id
         self.disk = MemoryDisk(settings.disk_id)

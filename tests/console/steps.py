@@ -1,12 +1,9 @@
 """A helper for console answers that are generators, which compute their result step by step."""
 
 from collections.abc import Generator
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-def ended(steps: Generator[None, None, T]) -> T:
+def ended[T](steps: Generator[None, None, T]) -> T:
     """Run a generator to its end, and return its return value."""
     while True:
         try:

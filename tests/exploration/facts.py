@@ -38,7 +38,7 @@ class Facts:
     """The epoch that the replica leads; 0 if it is not a leader."""
 
     @classmethod
-    def of(cls, replica: ExploredReplica) -> "Facts":
+    def of(cls, replica: ExploredReplica) -> Facts:
         node = replica.node
         disk = replica.disk
         journal = node._journal

@@ -121,7 +121,7 @@ class WalkingReplica(ExploredReplica):
     Unlike in the search, time passes and no kind of message is dropped.
     """
 
-    def __init__(self, settings: NodeSettings, walk: "Walk") -> None:
+    def __init__(self, settings: NodeSettings, walk: Walk) -> None:
         self.walk = walk
         self.draw = walk.random.randint
         self.newest = (0, 0)

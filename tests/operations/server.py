@@ -103,7 +103,7 @@ class RecordingAudience(Audience):
 class MachineClient:
     """A client session that calls a state machine directly. An error reply raises an exception."""
 
-    def __init__(self, server: "LoneReplica", attached: Attached) -> None:
+    def __init__(self, server: LoneReplica, attached: Attached) -> None:
         self.server = server
         self.session_id = attached.session_id
         self.attachment = attached.attachment

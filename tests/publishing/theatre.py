@@ -53,7 +53,7 @@ class Fault:
 
     when: str
     """Either "before" the request leaves, "during" its way, or "after" it, with the reply lost."""
-    act: Callable[["Session"], object] = lambda _session: None
+    act: Callable[[Session], object] = lambda _session: None
     number: int = 1
     """Which transaction of the command it meets."""
     delay_s: float = LATENCY_S

@@ -32,7 +32,7 @@ class ServedEnsemble(SimulatedEnsemble):
         super().__init__(voters, quorums, **times | plan)
 
     @classmethod
-    def led(cls, *arguments: Any, **more: Any) -> "ServedEnsemble":
+    def led(cls, *arguments: Any, **more: Any) -> ServedEnsemble:
         """Create an ensemble and run it for 2 s, in which it elects a leader."""
         ensemble = cls(*arguments, **more)
         ensemble.run(2000)

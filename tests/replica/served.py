@@ -50,9 +50,7 @@ class ServedClient:
     is_secure = False
     woken = NOWHERE.woken  # tests poll for output, so no driver needs to be woken
 
-    def __init__(
-        self, served: "Served", host: str = "10.0.0.1", shown: tuple[Id, ...] = ()
-    ) -> None:
+    def __init__(self, served: Served, host: str = "10.0.0.1", shown: tuple[Id, ...] = ()) -> None:
         self.served = served
         self.connection: Connection = served.clients.opened(self, f"{host}:999", shown)
         self.frames = FrameBuffer(limit=1 << 30)

@@ -134,7 +134,7 @@ class SimulatedCheckpoints(Checkpoints):
 
     # ----------------------------------------------------------------- SnapshotStore of transfers
 
-    def export(self, least_index: int) -> "Export | None":
+    def export(self, least_index: int) -> Export | None:
         disk = self._life.host.disk
         if disk.distrust:
             return None
@@ -145,7 +145,7 @@ class SimulatedCheckpoints(Checkpoints):
         self._life.host.world.counts["snapshot sent"] += 1
         return Export(self._life, image)
 
-    def receive(self) -> "Import":
+    def receive(self) -> Import:
         return Import(self._life, self._life.host.disk.new_tree())
 
     def discard(self, name: str) -> None:

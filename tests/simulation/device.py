@@ -306,7 +306,7 @@ class Devices:
 
     @classmethod
     @contextmanager
-    def mounted(cls, replace: Callable[[object, str, object], None]) -> Iterator["Devices"]:
+    def mounted(cls, replace: Callable[[object, str, object], None]) -> Iterator[Devices]:
         """Yield a `Devices` in a temporary folder, and route flushes to it.
 
         `replace` is a function like `monkeypatch.setattr`, whose patches the caller must undo.

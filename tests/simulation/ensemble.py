@@ -53,7 +53,7 @@ class SimulatedEnsemble(World):
         super().__init__(attrs.evolve(QUIET, voters=voters, quorums=quorums, **plan))
 
     @classmethod
-    def agreed(cls, *arguments: Any, entries: int = 1, **plan: Any) -> "SimulatedEnsemble":
+    def agreed(cls, *arguments: Any, entries: int = 1, **plan: Any) -> SimulatedEnsemble:
         """Return an ensemble in which all replicas have applied `entries` writes."""
         ensemble = cls(*arguments, **plan)
         for _ in range(entries):

@@ -144,7 +144,7 @@ def draw_library_plan(seed: int) -> Plan:
 class StreamPipe(ClientPipe):
     """A simulated connection to a replica, which the real client library uses as a Trio stream."""
 
-    def __init__(self, line: "ClientLine", life) -> None:
+    def __init__(self, line: ClientLine, life) -> None:
         line.world.pipes_made += 1
         super().__init__(line, life, line.world.pipes_made, Sent(0, frozenset()))
         self.stream = ClientStream("the proxy" if line.has_proxy else self.address)
@@ -180,7 +180,7 @@ class StreamPipe(ClientPipe):
 class ClientLine:
     """The network of one real client: its connections break, or fall silent for a while."""
 
-    def __init__(self, world: "LibraryWorld") -> None:
+    def __init__(self, world: LibraryWorld) -> None:
         self.world = world
         self.answered_at = 0.0
         """When a replica sent the newest reply that the client has received, in seconds."""

@@ -24,7 +24,7 @@ class Run:
         self.world = self.world_class(plan, is_traced=is_traced)
 
     @classmethod
-    def of(cls, seed: int, *, is_traced: bool = False) -> "Run":
+    def of(cls, seed: int, *, is_traced: bool = False) -> Run:
         return cls(cls.draw_plan(seed), is_traced=is_traced)
 
     def to_the_end(self) -> None:

@@ -68,9 +68,9 @@ class Machine:
     site: str
     extra_us: int = 0
     """An extra delay of every packet that this machine sends or receives."""
-    ports: dict[int, Callable[["Socket"], None]] = attrs.field(factory=dict)
+    ports: dict[int, Callable[[Socket], None]] = attrs.field(factory=dict)
     """Maps each listening port to the function that accepts its connections."""
-    on_arrival: Callable[["Machine"], None] = lambda _sender: None
+    on_arrival: Callable[[Machine], None] = lambda _sender: None
     offline_until: int = 0
 
 
@@ -138,7 +138,7 @@ class TcpNetwork:
 
     async def connect(
         self, caller: Machine, server: Machine, port: int, *, again_s: float | None = None
-    ) -> "Socket":
+    ) -> Socket:
         """Open a connection. Raise ConnectionRefusedError if nobody listens at `port`.
 
         A lost SYN is repeated every `again_s`; by default after 1 s, 2 s, 4 s and so on.
@@ -157,7 +157,7 @@ class TcpNetwork:
         self.timeline.after(there_us, accept, there)
         return here
 
-    def pair(self, one: Machine, other: Machine) -> tuple["Socket", "Socket"]:
+    def pair(self, one: Machine, other: Machine) -> tuple[Socket, Socket]:
         """Create an open connection without a handshake, and return its two ends."""
         here = Socket(self, one, other)
         there = Socket(self, other, one)
@@ -171,7 +171,7 @@ class TcpNetwork:
         loss = self.loss(sender, receiver)
         return (sender, receiver) not in self.cuts and self.random.random() >= loss
 
-    async def shake_hands(self, sock: "Socket") -> None:
+    async def shake_hands(self, sock: Socket) -> None:
         """Do the caller's half of a TLS handshake. Any exception closes the socket."""
         answered = trio.Event()
         sock.on_ready = lambda: (answered.set(), self.clock.wake())
@@ -220,7 +220,7 @@ class Cubic:
 class Sender:
     """The sending half of a socket."""
 
-    def __init__(self, network: TcpNetwork, sock: "Socket", receiver: Machine) -> None:
+    def __init__(self, network: TcpNetwork, sock: Socket, receiver: Machine) -> None:
         self._network = network
         self._timeline = network.timeline
         self._socket = sock

@@ -31,7 +31,7 @@ class TreeImage:
     rows: dict[tuple[int, bytes], bytes] = attrs.field(factory=dict)
 
     @classmethod
-    def of(cls, store: Store, point: LogPosition, configuration: bytes) -> "TreeImage":
+    def of(cls, store: Store, point: LogPosition, configuration: bytes) -> TreeImage:
         image = cls(point, configuration)
         paths = [b"/"] if store.get(b"/") is not None else []
         for path in paths:

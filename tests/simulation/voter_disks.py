@@ -20,7 +20,7 @@ class VoterDisks:
     disks: frozenset[MemberDisk]
 
     @classmethod
-    def of(cls, configuration: Configuration) -> "VoterDisks":
+    def of(cls, configuration: Configuration) -> VoterDisks:
         """Return the voters' disks and the quorum system of a configuration. Raises QuorumError."""
         voters = [m for m in configuration.members if m.role == MemberRole.VOTER]
         system = parse(configuration.quorums, [m.id for m in voters])

@@ -19,7 +19,7 @@ LATER = datetime.datetime.now(datetime.UTC) + datetime.timedelta(1)
 class Authority:
     """Signs certificates and writes them into a folder."""
 
-    def __init__(self, folder: Path, name: str = "authority", above: "Authority | None" = None):
+    def __init__(self, folder: Path, name: str = "authority", above: Authority | None = None):
         """`above` is the authority that signs this one's certificate. With None, it is a root."""
         self._folder = folder
         self._trustme: trustme.CA = (

@@ -54,10 +54,8 @@ from types import (
     MethodType,
     SimpleNamespace,
 )
-from typing import Any, TypeVar
+from typing import Any
 
-Subject = TypeVar("Subject")
-Result = TypeVar("Result")
 Reasons = Mapping[str, str]
 
 OUR_PACKAGES = {"coord", "tests", "benchmarks", "__main__"}
@@ -287,7 +285,7 @@ def _difference(now: FieldCopy, new: FieldCopy) -> str:
     return f"has {min(keys - new_keys)}, new: {min(new_keys - keys)}" if keys != new_keys else ""
 
 
-def twice(
+def twice[Subject, Result](
     subject: Subject,
     episode: Callable[[Subject], Result],
     *,
@@ -306,7 +304,7 @@ def twice(
     return result
 
 
-async def twice_async(
+async def twice_async[Subject, Result](
     subject: Subject,
     episode: Callable[[Subject], Awaitable[Result]],
     *,

@@ -221,7 +221,7 @@ def start_proxy(host: Host) -> None:
 class Writer:
     """Writes rising numbers in a thread while a block runs, and notes when each is acknowledged."""
 
-    def __init__(self, session: Callable[["Writer"], None]) -> None:
+    def __init__(self, session: Callable[[Writer], None]) -> None:
         """`session` connects, and writes with `write` until that returns False or raises."""
         self.acknowledged: dict[int, float] = {}
         self._session, self._number = session, 0

@@ -7,7 +7,7 @@ field with `FieldReader`.
 
 import struct
 from collections.abc import Callable, Iterable
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 # Operation codes.
 CREATE, DELETE, EXISTS, GET_DATA, SET_DATA, GET_ACL, SET_ACL, GET_CHILDREN, SYNC = range(1, 10)
@@ -26,8 +26,6 @@ CREATED, DELETED, DATA_CHANGED = 1, 2, 3
 SYNC_CONNECTED = 3
 PERSISTENT, EPHEMERAL, SEQUENTIAL, EPHEMERAL_SEQUENTIAL, CONTAINER = range(5)
 ALL = 31
-
-T = TypeVar("T")
 
 
 def int32(value: int) -> bytes:
@@ -124,7 +122,7 @@ class FieldReader:
         assert value is not None, "a null string"
         return value.decode()
 
-    def vector(self, item: Callable[[], T]) -> list[T]:
+    def vector[T](self, item: Callable[[], T]) -> list[T]:
         return [item() for _ in range(self.int32())]
 
     def entry(self) -> tuple[int, str, str]:

@@ -86,7 +86,7 @@ class Database:
         self.append("pg_hba.conf", "host all,replication all samenet trust")
         self.take_address()
 
-    def clone(self, source: "Database", words: str = "") -> None:
+    def clone(self, source: Database, words: str = "") -> None:
         """Replace the data by a standby's copy of the source."""
         shutil.rmtree(self.data, ignore_errors=True)
         login = f"--dbname=host={source.host.ip} port={source.host.port} user=postgres {words}"

@@ -60,7 +60,7 @@ class FrameConnection:
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._received = bytearray()
 
-    def __enter__(self) -> "FrameConnection":
+    def __enter__(self) -> FrameConnection:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -150,7 +150,7 @@ class Probe(FrameConnection):
             raise RefusedError
         return ResumableSession(identity, password, timeout_ms)
 
-    def __enter__(self) -> "Probe":
+    def __enter__(self) -> Probe:
         return self
 
     def __exit__(self, *_: object) -> None:

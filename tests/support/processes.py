@@ -16,7 +16,6 @@ import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 import attrs
 
@@ -50,7 +49,6 @@ LAUNCHER = (
     "os.execvp(sys.argv[1], sys.argv[1:])\n"
 )
 
-T = TypeVar("T")
 
 RESERVATIONS_MAX = 400
 """How many port reservations are kept open at a time.
@@ -62,7 +60,7 @@ _reservations: list[socket.socket] = []
 _ever_reserved: set[int] = set()
 
 
-def wait_for(condition: Callable[[], T | None], what: str, *, seconds: float = PATIENCE_S) -> T:
+def wait_for[T](condition: Callable[[], T | None], what: str, *, seconds: float = PATIENCE_S) -> T:
     """Poll `condition` until its result is true, and return that. Raise TimeoutError about `what`.
 
     Time by which this process oversleeps does not count, because the machine was stalled.

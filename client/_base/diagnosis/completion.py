@@ -18,7 +18,7 @@ from coord.client._base.diagnosis.usage_errors import Guess, explain_protocols
 class Curating(type):
     """Applies the tables of a class."""
 
-    def __new__(cls, name: str, bases: tuple[type, ...], members: dict[str, Any]) -> "Curating":
+    def __new__(cls, name: str, bases: tuple[type, ...], members: dict[str, Any]) -> Curating:
         """Put the slips into a base class.
 
         Annotations are evaluated late and see the class's own members. A slip such as `Barrier`

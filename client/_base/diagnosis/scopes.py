@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
 from functools import partial, wraps
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, ClassVar, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar
 from weakref import ref
 
 import trio
@@ -23,10 +23,6 @@ from coord.client._base.diagnosis.usage_errors import (
     IN_TRIO,
     explain_protocols,
 )
-
-Parameters = ParamSpec("Parameters")
-Value = TypeVar("Value")
-Result = TypeVar("Result")
 
 _KIT = (
     "The test kit runs on Trio. In plain Python write `with client.blocking.entered(ensemble()) as"
@@ -164,7 +160,7 @@ def _leaves(error: BaseException) -> list[BaseException]:
     return [leaf for each in error.exceptions for leaf in _leaves(each)]
 
 
-class Scope(Enterable, AbstractAsyncContextManager[Value]):
+class Scope[Value](Enterable, AbstractAsyncContextManager[Value]):
     """A context manager that calls `make` on entry. As a decorator it is entered at each call."""
 
     _notice_use: Callable[[], None] | None = None
@@ -205,7 +201,7 @@ class Scope(Enterable, AbstractAsyncContextManager[Value]):
     ) -> bool | None:
         return None if self._block is None else await self._block.__aexit__(kind, error, trace)
 
-    def __call__(self, function: Callable[..., Awaitable[Result]]) -> Callable[..., Any]:
+    def __call__[Result](self, function: Callable[..., Awaitable[Result]]) -> Callable[..., Any]:
         """Decorate a function, so that each call of it runs in a new block."""
         self._is_used, self._reminder = True, None
 
@@ -217,7 +213,7 @@ class Scope(Enterable, AbstractAsyncContextManager[Value]):
         return inside
 
 
-async def run_inside(
+async def run_inside[Value](
     block: AbstractAsyncContextManager[Value], body: Callable[[Value], Awaitable[None]]
 ) -> None:
     """Run a function inside a block. Compiled modules call this instead of `async with`."""
@@ -225,7 +221,7 @@ async def run_inside(
         await body(value)
 
 
-def scope(
+def scope[**Parameters, Value](
     function: Callable[Parameters, AsyncIterator[Value]],
 ) -> Callable[Parameters, Scope[Value]]:
     """Like `contextlib.asynccontextmanager`, but the result is a `Scope`."""

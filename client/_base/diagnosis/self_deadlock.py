@@ -74,7 +74,7 @@ class Asker(ABC):
             caller = caller.f_back
         self._stopped = tuple(stopped)
 
-    def stops(self, holder: "Asker") -> bool:
+    def stops(self, holder: Asker) -> bool:
         """Whether the holder's block cannot end while this request waits."""
         if holder.who is not self.who or holder.identity is not self.identity:
             return False

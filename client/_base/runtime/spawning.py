@@ -12,11 +12,8 @@ started unprotected, and `run_users_code` lifts the protection. Instruments, clo
 import sys
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from typing import TypeVarTuple
 
 import trio
-
-Arguments = TypeVarTuple("Arguments")
 
 _supervisors: dict[trio.Nursery, Callable[[BaseException], object]] = {}
 
@@ -33,7 +30,7 @@ def supervised(
         del _supervisors[nursery]
 
 
-def spawn(
+def spawn[*Arguments](
     nursery: trio.Nursery,
     function: Callable[[*Arguments], Awaitable[object]],
     *arguments: *Arguments,
@@ -42,7 +39,7 @@ def spawn(
     nursery.start_soon(_protected, nursery, function, arguments, name=function)
 
 
-def spawn_unprotected(
+def spawn_unprotected[*Arguments](
     nursery: trio.Nursery,
     function: Callable[[*Arguments], Awaitable[object]],
     *arguments: *Arguments,

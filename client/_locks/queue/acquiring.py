@@ -333,7 +333,7 @@ class Acquisition:
             return Pending(OpCode.EXISTS, ExistsRequest(self._parent, watch=False))
         return own.view.question(is_busy=self._queues.busy == self._parent)
 
-    def _resting(self, own: OwnContender, wait: "_Wait") -> Steps[Listing]:
+    def _resting(self, own: OwnContender, wait: _Wait) -> Steps[Listing]:
         """Wait behind the client's own writers (rule 10); return a listing that shows `own`."""
         view = own.view
         view.stay_unlisted(own)
@@ -386,7 +386,7 @@ class Acquisition:
         self._enter(own)
 
     def _listed_again(
-        self, own: OwnContender, wait: "_Wait", blockers: list[Contender], *, is_busy: bool
+        self, own: OwnContender, wait: _Wait, blockers: list[Contender], *, is_busy: bool
     ) -> Steps[Listing]:
         """Return a new listing. After the timeout, withdraw instead if a blocker still exists."""
         listing: Listing
@@ -399,9 +399,7 @@ class Acquisition:
             raise Displaced
         return listing
 
-    async def _withdraw(
-        self, own: OwnContender, wait: "_Wait", blockers: list[Contender]
-    ) -> Listing:
+    async def _withdraw(self, own: OwnContender, wait: _Wait, blockers: list[Contender]) -> Listing:
         """Leave the queue while a blocker exists (rule 8), or else return a new listing."""
         janitor = self._queues.janitor
         witness = wait.witness_among(blockers)

@@ -21,7 +21,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from types import TracebackType
-from typing import Generic, Self, TypeVar
+from typing import Self
 
 import attrs
 import trio
@@ -227,7 +227,7 @@ class BaseHold(Curated, Unpicklable):
         """Wait until the body has ended and the znode is gone."""
         await self._own.done()
 
-    def _block(self, deadlines: Deadlines = NO_LIMIT) -> "HoldBlock[Self]":
+    def _block(self, deadlines: Deadlines = NO_LIMIT) -> HoldBlock[Self]:
         """Return the block that runs the body, releases the znode, and reports any loss."""
         return HoldBlock(self._entering(deadlines))
 
@@ -326,10 +326,7 @@ class BaseHold(Curated, Unpicklable):
         return LockLost(self.path, self.token, reason)
 
 
-AnyHold = TypeVar("AnyHold", bound=BaseHold)
-
-
-class HoldBlock(Generic[AnyHold]):
+class HoldBlock[AnyHold: BaseHold]:
     """The `async with` block of a hold: the steps into it, the body's scope, and the steps out.
 
     Ctrl-C arrives only where the steps wait. Between two steps it would leave them unfinished.

@@ -36,7 +36,7 @@ import re
 from collections.abc import Iterable, Mapping
 from functools import partial
 from types import MappingProxyType
-from typing import Final, Literal, NamedTuple, TypeVar
+from typing import Final, Literal, NamedTuple
 
 from coord.base.lazy import lazy_pattern
 from coord.base.wire.locks.names import (
@@ -108,7 +108,7 @@ class Layout(NamedTuple):
         names = (each.name for each in ahead if not may_be_go(each.name))
         return any(name.rstrip("0123456789").endswith(tags) for name in names)
 
-    def exact(self) -> "Layout":
+    def exact(self) -> Layout:
         """Return the layout with a separate twin for each of Curator's recipes."""
         return self._replace(twins=_EXACT.twins)
 
@@ -249,10 +249,10 @@ SEMAPHORES: dict[LayoutName, SemaphoreLayout] = {
     ),
 }
 
-AnyLayout = TypeVar("AnyLayout", Layout, SemaphoreLayout)
 
-
-def layout_of(table: Mapping[LayoutName, AnyLayout], name: LayoutName, what: str) -> AnyLayout:
+def layout_of[AnyLayout: (Layout, SemaphoreLayout)](
+    table: Mapping[LayoutName, AnyLayout], name: LayoutName, what: str
+) -> AnyLayout:
     """Return a layout; raise ValueError if that library has no such recipe."""
     if name not in table:
         raise ValueError(

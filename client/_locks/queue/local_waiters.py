@@ -117,7 +117,7 @@ class LocalQueue:
         self.watching: trio.CancelScope | None = None
         self.notes: dict[str, list[str]] = {}
 
-    def can_admit(self, waiter: "LocalWaiter") -> bool:
+    def can_admit(self, waiter: LocalWaiter) -> bool:
         """Whether a task may join the servers' queue, if no other is waiting ahead of it."""
         if self._is_closed or self.count["joining"] >= self.writer_limit.joining:
             return False
@@ -183,7 +183,7 @@ class LocalQueue:
             return True
         return not self.budget.has_room(self.path, is_moving=self.is_moving)
 
-    def admit(self, waiter: "LocalWaiter") -> None:
+    def admit(self, waiter: LocalWaiter) -> None:
         """Let a task join the servers' queue."""
         waiter.become("admitted")
         if waiter.is_writer:
@@ -192,7 +192,7 @@ class LocalQueue:
                 self._may_fill_quota = True
                 self._tell_budget()
 
-    def dismiss(self, waiter: "LocalWaiter") -> None:
+    def dismiss(self, waiter: LocalWaiter) -> None:
         """Put a task outside, from any state."""
         if waiter.state == "waiting":
             del self.waiting[waiter]
@@ -256,7 +256,7 @@ class LocalQueue:
                     holder.is_named = True
                     _warn_of_wait(self.path, holder.asker, waiter.asker)
 
-    def _suspects(self, waiters: "set[LocalWaiter]") -> "Iterator[tuple[LocalWaiter, LocalWaiter]]":
+    def _suspects(self, waiters: set[LocalWaiter]) -> Iterator[tuple[LocalWaiter, LocalWaiter]]:
         """Yield the pairs of a holder and a waiter that may be deadlocked with each other.
 
         A holder may depend on a task that it has started, and on any if it waits for a thread.
@@ -415,7 +415,7 @@ class LocalWaiter:
         ):
             local_queue.recall()
 
-    def upgraded(self) -> "LocalWaiter":
+    def upgraded(self) -> LocalWaiter:
         """Return a second local waiter for a reader's exclusive block, which needs no admission."""
         if self.local_queue.exclusive_blocks:
             raise WouldDeadlock(
@@ -445,7 +445,7 @@ class LocalWaiter:
                 local_queue.prefer_lasting(now + self.until - self._asked_at)
         self.leave()
 
-    def __enter__(self) -> "LocalWaiter":
+    def __enter__(self) -> LocalWaiter:
         return self
 
     def __exit__(self, *_exception: object) -> None:

@@ -117,7 +117,7 @@ class OwnZnode:
                 self._done = trio.Event()
             await self._done.wait()
 
-    def leftover(self) -> "OwnZnode | None":
+    def leftover(self) -> OwnZnode | None:
         """Return what to delete later, after a refused release; None if that could do harm."""
         return self
 

@@ -44,7 +44,7 @@ Views = dict[tuple[Session, str], "QueueView"]
 class OwnContender(OwnZnode):
     """A contender of this client."""
 
-    def __init__(self, view: "QueueView", marker: str, kind: Kind) -> None:
+    def __init__(self, view: QueueView, marker: str, kind: Kind) -> None:
         OwnZnode.__init__(self, view.session, view.parent, marker)
         self.view = view
         self.kind: Kind = kind
@@ -80,7 +80,7 @@ class OwnContender(OwnZnode):
                     break
         return found
 
-    def _is_like(self, other: "OwnContender") -> bool:
+    def _is_like(self, other: OwnContender) -> bool:
         return other.kind == self.kind and other.layout == self.layout
 
     def usual_delete(self) -> Pending | None:

@@ -18,7 +18,7 @@ from functools import partial
 from inspect import isabstract
 from itertools import starmap
 from traceback import walk_tb
-from typing import TYPE_CHECKING, Any, Literal, TypeVar, get_args, get_origin
+from typing import TYPE_CHECKING, Any, Literal, get_args, get_origin
 
 import attrs
 
@@ -52,7 +52,6 @@ if TYPE_CHECKING:
 else:  # it is slow to import, and most programs do not need it
     cattrs = LazyModule("cattrs", "preconf.json")
 
-T = TypeVar("T")
 
 Structure = Callable[[Any, Any], Any]
 """Builds an object of a type from dicts, lists and the like."""
@@ -125,7 +124,7 @@ def problems_of(error: BadData) -> list[Problem]:
 
 def strict_converter(
     *, bytes_as: Literal["base85", "base64"] = "base85"
-) -> "cattrs.preconf.json.JsonConverter":
+) -> cattrs.preconf.json.JsonConverter:
     """Return a new converter like that of `JSON`, to which you can add hooks.
 
         converter = strict_converter()
@@ -187,7 +186,7 @@ def _wrong_type(needed: str, value: object) -> Misfit:
     return Misfit(text, f"{Fault.TYPE}: expected {needed}")
 
 
-def _spell_bytes(converter: "cattrs.Converter", encoding: str) -> None:
+def _spell_bytes(converter: cattrs.Converter, encoding: str) -> None:
     if encoding == "base64":
         converter.register_structure_hook(bytes, lambda text, _: _from_base64(text))
         converter.register_unstructure_hook(
@@ -227,7 +226,7 @@ def _duration_text(value: timedelta) -> str:
     return "-" * (value != whole) + (text or "0s")
 
 
-def _decimal(value: object) -> "decimal.Decimal":
+def _decimal(value: object) -> decimal.Decimal:
     with suppress(decimal.InvalidOperation):
         number = decimal.Decimal(str(value))
         if (
@@ -248,7 +247,7 @@ def _moment(kind: type[date | time], value: str | date | time) -> date | time:
 
 
 def _made_of(
-    converter: "cattrs.Converter",
+    converter: cattrs.Converter,
     concerns: Callable[[Any], bool],
     accepted: tuple[type, ...],
     make: Callable[[Any], Structure] | None,
@@ -288,7 +287,7 @@ def _made_of(
     converter.register_structure_hook_factory(applies, hook)
 
 
-def _unchecked_hook(converter: "cattrs.Converter", cls: Any) -> Structure:
+def _unchecked_hook(converter: cattrs.Converter, cls: Any) -> Structure:
     """Return the hook that the converter would have for a type without `_made_of`."""
     token = _WANTED_UNCHECKED.set(cls)
     try:
@@ -297,7 +296,7 @@ def _unchecked_hook(converter: "cattrs.Converter", cls: Any) -> Structure:
         _WANTED_UNCHECKED.reset(token)
 
 
-def _mapping(converter: "cattrs.Converter", cls: Any) -> Structure:
+def _mapping(converter: cattrs.Converter, cls: Any) -> Structure:
     kind = get_origin(cls) or cls
     make = cattrs.gen.make_mapping_structure_fn(cls, converter, dict if isabstract(kind) else kind)
     key_type = next(iter(get_args(cls)), Any)
@@ -341,7 +340,7 @@ def _choose(value: object, cls: Any) -> Any:
     )
 
 
-def _record(converter: "cattrs.Converter", cls: Any) -> Structure:
+def _record(converter: cattrs.Converter, cls: Any) -> Structure:
     """Return a hook for a record. It reports all failing validators of attrs, not just one."""
     kind = get_origin(cls) or cls
     is_dict = hasattr(kind, "__required_keys__")
@@ -489,7 +488,8 @@ class Codec:
     name: the format's name in error messages.
     """
 
-    converter: "cattrs.Converter" = attrs.field(factory=strict_converter)
+    # In quotes, or making the class would import cattrs.
+    converter: "cattrs.Converter" = attrs.field(factory=strict_converter)  # noqa: UP037
     loads: Callable[[bytes], Any] = from_json
     dumps: Callable[[Any], bytes] = to_json
     name: str = "JSON"
@@ -502,7 +502,7 @@ class Codec:
                 object.__setattr__(self, name, _MADE.setdefault(self.name, strict_converter()))
             return object.__getattribute__(self, name)
 
-    def decode(self, data: bytes, cls: type[T]) -> T:
+    def decode[T](self, data: bytes, cls: type[T]) -> T:
         """Decode `data` to an object of `cls`; raise BadData that lists every problem."""
         return structured(self, parsed(self, data, cls), cls)
 
@@ -589,7 +589,7 @@ def _syntax_advice(codec: Codec, data: bytes, cls: Any, *, is_in_model: bool) ->
     return f"{example or 'correct them'} or use another codec"
 
 
-def structured(codec: Codec, raw: Any, cls: type[T], *, ignore_unknown: bool = False) -> T:
+def structured[T](codec: Codec, raw: Any, cls: type[T], *, ignore_unknown: bool = False) -> T:
     """Return an object of `cls` for dicts, lists and the like; raise BadData."""
     token = _IS_LENIENT.set(ignore_unknown)
     try:

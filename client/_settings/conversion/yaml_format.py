@@ -80,7 +80,7 @@ class _NodeChecker:
         self._sizes: dict[yaml.Node, int] = {}
         self._growth = 0
 
-    def size_of(self, node: "yaml.Node") -> int:
+    def size_of(self, node: yaml.Node) -> int:
         if node in self._sizes:
             self._growth += self._sizes[node]
             if self._growth > GROWTH_MAX:
@@ -105,7 +105,7 @@ class _NodeChecker:
         return size + 10
 
 
-def _refuse_duplicates(loader: Any, node: "yaml.Node") -> None:
+def _refuse_duplicates(loader: Any, node: yaml.Node) -> None:
     if isinstance(node, yaml.SequenceNode):
         for item in node.value:
             _refuse_duplicates(loader, item)
@@ -124,5 +124,5 @@ def _refuse_duplicates(loader: Any, node: "yaml.Node") -> None:
                 seen.add(made)
 
 
-def _line(node: "yaml.Node") -> str:
+def _line(node: yaml.Node) -> str:
     return f"line {node.start_mark.line + 1}"

@@ -81,7 +81,7 @@ class Misread(ValueError):  # noqa: N818  (says what would happen)
     """The YAML is valid, but the reader would not get what is written."""
 
 
-def retagged(node: "yaml.Node", declared: list[Any], convert: Convert | None) -> "yaml.Node":
+def retagged(node: yaml.Node, declared: list[Any], convert: Convert | None) -> yaml.Node:
     """Return the node with its tags corrected for the declared types. Raises Misread.
 
     convert: None if pydantic will build the value.
@@ -110,7 +110,7 @@ def retagged(node: "yaml.Node", declared: list[Any], convert: Convert | None) ->
     return type(node)(node.tag, parts, node.start_mark, node.end_mark)
 
 
-def _retag_unquoted(node: "yaml.Node", kinds: list[Any], convert: Convert | None) -> "yaml.Node":
+def _retag_unquoted(node: yaml.Node, kinds: list[Any], convert: Convert | None) -> yaml.Node:
     if convert:
         wants_text = _hook_wants_text(node, kinds, convert)
         return _with_tag("str", node) if wants_text else _retag_scalar(node, kinds)
@@ -136,7 +136,7 @@ def has_times(cls: Any) -> bool:
     return bool(names & _TIME_TYPES)
 
 
-def _refuse_misread_time(node: "yaml.Node", kinds: list[Any]) -> None:
+def _refuse_misread_time(node: yaml.Node, kinds: list[Any]) -> None:
     """Refuse what pydantic would read as another time, date or duration than is written."""
     text: str = node.value
     tag = node.tag.removeprefix(PREFIX)
@@ -164,14 +164,14 @@ def _refuse_misread_time(node: "yaml.Node", kinds: list[Any]) -> None:
         raise _needs_separators(node, 'a time with a colon, such as "07:30"')
 
 
-def _needs_separators(node: "yaml.Node", form: str) -> Misread:
+def _needs_separators(node: yaml.Node, form: str) -> Misread:
     """Do not advise quotes alone: pydantic reads "20261228" as a Unix time too."""
     return Misread(
         f"YAML reads the value in line {node.start_mark.line + 1} as a number: write {form}"
     )
 
 
-def _best_union_members(node: "yaml.Node", kinds: list[Any]) -> list[Any]:
+def _best_union_members(node: yaml.Node, kinds: list[Any]) -> list[Any]:
     """Narrow a union to the classes that best match the mapping's keys and `Literal` values."""
     written = {key.value: value for key, value in node.value if isinstance(key.value, str)}
 
@@ -189,8 +189,8 @@ def _best_union_members(node: "yaml.Node", kinds: list[Any]) -> list[Any]:
 
 
 def _retag_entry(
-    key: "yaml.Node", value: "yaml.Node", kinds: list[Any], convert: Convert | None
-) -> "tuple[yaml.Node, yaml.Node]":
+    key: yaml.Node, value: yaml.Node, kinds: list[Any], convert: Convert | None
+) -> tuple[yaml.Node, yaml.Node]:
     """Retag one key and value of a mapping, or the mappings that a `<<` key merges in."""
     if key.tag == f"{PREFIX}merge":
         sources = value.value if isinstance(value, yaml.SequenceNode) else [value]
@@ -210,13 +210,13 @@ def _retag_entry(
     return retagged(key, key_types, convert), value
 
 
-def _has_implicit_tag(node: "yaml.ScalarNode") -> bool:
+def _has_implicit_tag(node: yaml.ScalarNode) -> bool:
     """Whether YAML inferred the scalar's tag: it has no quotes, and no differing explicit tag."""
     resolver: Any = yaml.resolver.Resolver()
     return not node.style and node.tag == resolver.resolve(type(node), node.value, (True, False))
 
 
-def _hook_wants_text(node: "yaml.Node", kinds: list[Any], convert: Convert) -> bool:
+def _hook_wants_text(node: yaml.Node, kinds: list[Any], convert: Convert) -> bool:
     """Whether a custom class's hook should get the original text instead of YAML's guess.
 
     The hook is tried with both. It gets the text if it rejects the guess, or treats the guess like
@@ -252,7 +252,7 @@ def _hook_wants_text(node: "yaml.Node", kinds: list[Any], convert: Convert) -> b
     return is_safe and guessed == hook_result(str(guess))
 
 
-def _retag_scalar(node: "yaml.Node", kinds: list[Any]) -> "yaml.Node":
+def _retag_scalar(node: yaml.Node, kinds: list[Any]) -> yaml.Node:
     """Keep YAML's guess if a declared type accepts it. Otherwise prefer the original text."""
     text: str = node.value
     guess = node.tag.removeprefix(PREFIX)
@@ -303,8 +303,8 @@ def _retag_scalar(node: "yaml.Node", kinds: list[Any]) -> "yaml.Node":
 
 
 def _retag_null(
-    node: "yaml.Node", kinds: list[Any], type_names: set[str], choices: list[Any]
-) -> "yaml.Node":
+    node: yaml.Node, kinds: list[Any], type_names: set[str], choices: list[Any]
+) -> yaml.Node:
     text: str = node.value
     if not text or NoneType in kinds or None in choices or Preprocessed in kinds:
         return node
@@ -314,8 +314,8 @@ def _retag_null(
 
 
 def _retag_octal_or_base_60(
-    node: "yaml.Node", type_names: set[str], *, accepts_text: bool
-) -> "yaml.Node":
+    node: yaml.Node, type_names: set[str], *, accepts_text: bool
+) -> yaml.Node:
     """Correct a scalar that YAML reads as a number in base 60 or 8."""
     text: str = node.value
     is_number = "timedelta" in type_names if ":" in text else bool(type_names & _NUMBER_TYPES)
@@ -359,11 +359,11 @@ def _allowed_values(kind: Any) -> list[Any]:
     return [each.value if isinstance(each, Enum) else each for each in members]
 
 
-def _with_tag(tag: str, node: "yaml.Node", text: str = "") -> "yaml.Node":
+def _with_tag(tag: str, node: yaml.Node, text: str = "") -> yaml.Node:
     return yaml.ScalarNode(PREFIX + tag, text or node.value, node.start_mark, node.end_mark)
 
 
-def _needs_quotes(node: "yaml.Node", reading: str) -> Misread:
+def _needs_quotes(node: yaml.Node, reading: str) -> Misread:
     return Misread(
         f"YAML reads the value in line {node.start_mark.line + 1} as {reading}: check the value"
         " and put it in quotes"

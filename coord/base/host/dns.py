@@ -34,7 +34,7 @@ SET_UP_S: Final = 0.05
 under 1 ms. It holds none while it waits for a name server, and a fork must not wait for that."""
 IN_NUMBERS: Final = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV
 _last: dict[str, tuple[str, ...]] = {}
-_newest: dict[str, "_LookUp"] = {}
+_newest: dict[str, _LookUp] = {}
 
 
 class _LookUp:

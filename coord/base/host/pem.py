@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 from weakref import WeakSet
 lazy from tempfile import TemporaryDirectory
 
@@ -218,8 +218,7 @@ def reason_of(error: ssl.SSLError, own: str = "this replica") -> str:
     return _SAID.get(words, words)
 
 
-Made = TypeVar("Made")
-_in_use: "WeakSet[Renewed[Any]]" = WeakSet()
+_in_use: WeakSet[Renewed[Any]] = WeakSet()
 
 
 def read_anew() -> None:
@@ -231,7 +230,7 @@ def read_anew() -> None:
         each.expire()
 
 
-class Renewed(Generic[Made]):
+class Renewed[Made]:
     """A value that is built from files, and rebuilt whenever one of them changes."""
 
     def __init__(

@@ -27,7 +27,7 @@ def state_of(sock: socket.socket) -> bytes:
     return _info_of(sock, 1)
 
 
-def round_trip_of(sock: "trio.socket.SocketType") -> float:
+def round_trip_of(sock: trio.socket.SocketType) -> float:
     """Return the round trip in seconds; 0 if the system does not tell."""
     return int.from_bytes(_info_of(sock, _ROUND_TRIP.stop)[_ROUND_TRIP], sys.byteorder) / 1e6
 
@@ -64,7 +64,7 @@ def traffic_of(sock: socket.socket) -> tuple[int, int]:
     return acknowledged + received, packets
 
 
-def _info_of(sock: "socket.socket | trio.socket.SocketType", size: int) -> bytes:
+def _info_of(sock: socket.socket | trio.socket.SocketType, size: int) -> bytes:
     """Return the first `size` bytes of Linux's `tcp_info`; b"" on an error or another system."""
     option = getattr(socket, "TCP_INFO", None) if sys.platform == "linux" else None
     try:

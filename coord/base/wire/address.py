@@ -33,7 +33,7 @@ class Address:
     port: int
 
     @classmethod
-    def parse(cls, text: object, port: int | None = None) -> "Address":
+    def parse(cls, text: object, port: int | None = None) -> Address:
         """Parse "host:port"; raises a ValueError that says what is wrong.
 
         `port` is the default. Without a default, the text must end with a port, and an IPv6 address

@@ -14,7 +14,7 @@ Source: org/apache/zookeeper/server/NIOServerCnxn.java, ZooKeeperServer.java
 
 import enum
 from collections.abc import Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import attr
 import attrs
@@ -53,8 +53,6 @@ _READS: Final = frozenset({ExistsRequest, GetChildren2Request, GetDataRequest})
 _NOTIFICATION: Final[int] = int(Xid.NOTIFICATION)
 _REQUEST_HEADER_BYTES: Final = 8
 _REPLY_HEADER_BYTES: Final = 16
-
-Record = TypeVar("Record")
 
 
 class StateError(Exception):
@@ -428,7 +426,7 @@ def _event_in(frame: bytes) -> WatcherEvent:
     return _decode(WatcherEvent, frame, at)
 
 
-def _decode_greeting(cls: type[Record], frame: bytes) -> tuple[Record, bytes]:
+def _decode_greeting[Record](cls: type[Record], frame: bytes) -> tuple[Record, bytes]:
     try:
         record, end = jute.decode(cls, frame)
     except jute.DecodeError as error:
@@ -436,7 +434,7 @@ def _decode_greeting(cls: type[Record], frame: bytes) -> tuple[Record, bytes]:
     return record, frame[end:]
 
 
-def _decode(cls: type[Record], frame: bytes, offset: int) -> Record:
+def _decode[Record](cls: type[Record], frame: bytes, offset: int) -> Record:
     try:
         return jute.decode(cls, frame, offset)[0]
     except jute.DecodeError as error:

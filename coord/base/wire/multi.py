@@ -5,7 +5,7 @@ Source: org/apache/zookeeper/MultiOperationRecord.java, MultiResponse.java.
 
 import struct
 from collections.abc import Callable, Mapping
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 import attrs
 
@@ -39,7 +39,6 @@ RESULTS: dict[OpCode, type[Any] | None] = {
 }
 """The class of each result's body. Every create but the plain one answers as create2."""
 
-Part = TypeVar("Part")
 
 _HEADER = struct.Struct(">i?i")
 """A `MultiHeader`: opcode, done, error. Every lock takes two multis, so no record is made of it."""
@@ -142,7 +141,7 @@ def decode_multi_reply(data: bytes, offset: int = 0) -> tuple[tuple[MultiResult,
     return _decode_parts(data, offset, RESULTS, MultiResult)
 
 
-def _decode_parts(
+def _decode_parts[Part](
     data: bytes, at: int, classes: Mapping[OpCode, Any], make: Callable[[OpCode, object], Part]
 ) -> tuple[tuple[Part, ...], int]:
     """Read parts up to the header with `done` set, whatever its other fields say."""

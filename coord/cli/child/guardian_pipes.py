@@ -83,7 +83,7 @@ class GuardianProcess(AbstractContextManager["GuardianProcess"]):
         announce(child.group)
         return child
 
-    def entrust(self, session: "Farewell") -> None:
+    def entrust(self, session: Farewell) -> None:
         """Do nothing: this guardian cannot see that all descendants are gone."""
 
     def tell(self, what: object) -> bool:
@@ -117,7 +117,7 @@ if sys.platform != "win32":
     class ParentProcess(GuardianProcess):
         """A guardian that is the command's parent: see `coord.cli.child.linux_guardian`."""
 
-        _entrusted: "Farewell | None" = None
+        _entrusted: Farewell | None = None
 
         def _spawn(self) -> tuple[subprocess.Popen[bytes], IO[bytes]]:
             # If the guardian is killed, its orphans come to this process. With other children, as
@@ -151,7 +151,7 @@ if sys.platform != "win32":
                 self._process, self._reports.fileno(), self.tell, adopts=self._adopts
             )
 
-        def entrust(self, session: "Farewell") -> None:
+        def entrust(self, session: Farewell) -> None:
             """Tell the session that the guardian is to close if this process is killed."""
             if session != self._entrusted:
                 self._entrusted = session

@@ -25,7 +25,7 @@ class Layout:
     """The current quorum system of the ensemble at --hosts; empty without that option."""
     leader: int = 0
 
-    def completed(self) -> "Layout":
+    def completed(self) -> Layout:
         """Return the layout with the missing sites filled in.
 
         If no site is named, the sites are inferred from the delays. If only some voters have a

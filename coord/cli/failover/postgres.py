@@ -50,7 +50,7 @@ def _voters(text: str) -> tuple[str, ...]:
     return names
 
 
-def _copy(name: str, options: dict[str, Any], actor: str) -> "Copy":
+def _copy(name: str, options: dict[str, Any], actor: str) -> Copy:
     """Find the server on this host, or exit."""
     if not Path("/proc/self/cwd").exists():
         give_up("this command needs Linux, to find the server's processes", REFUSED)

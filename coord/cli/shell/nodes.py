@@ -2,7 +2,7 @@
 
 from base64 import b64decode, b64encode
 from collections.abc import Iterator
-from typing import Final, TypeVar
+from typing import Final
 
 from coord.base.text.difference import difference
 from coord.base.text.duration import seconds_of
@@ -19,8 +19,6 @@ from coord.client._settings.typed import from_json
 
 BATCH: Final = 1000
 """Deletes per transaction, as in zkCli.sh."""
-
-Found = TypeVar("Found")
 
 
 @command(
@@ -71,7 +69,7 @@ def _checked(data: bytes, given: Arguments) -> bytes:
     return data
 
 
-def _existing(found: Found | None, path: str) -> Found:
+def _existing[Found](found: Found | None, path: str) -> Found:
     if found is None:
         raise NoNode(path)
     return found

@@ -85,7 +85,7 @@ class Configuration:
         return jute.encode(self)
 
     @classmethod
-    def decode(cls, payload: bytes) -> "Configuration":
+    def decode(cls, payload: bytes) -> Configuration:
         """Read the payload of a configuration entry."""
         return jute.decode_all(cls, payload)
 
@@ -113,11 +113,11 @@ class Configuration:
         return before is not None and before.alone == self.alone
 
     @property
-    def alone(self) -> "Configuration":
+    def alone(self) -> Configuration:
         """The configuration without its succession."""
         return attrs.evolve(self, follows=b"")
 
-    def after(self, before: "Configuration", index: int) -> "Configuration":
+    def after(self, before: Configuration, index: int) -> Configuration:
         """Return this configuration as the successor of `before`, at an index of the log."""
         is_joint = before.electorate != self.electorate
         replaced = before if before.is_joint and before.alone == self else before.alone

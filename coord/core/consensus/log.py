@@ -68,7 +68,7 @@ class LogEntry:
         return _pack_entry(self.index, self.epoch, self.kind, self.chain, len(payload)) + payload
 
     @staticmethod
-    def from_jute(data: bytes, at: int) -> "tuple[LogEntry, int]":
+    def from_jute(data: bytes, at: int) -> tuple[LogEntry, int]:
         """Read an entry; return it and where it ends."""
         index, epoch, kind, chain, size = _unpack_entry(data, at)
         at += _ENTRY_BYTES

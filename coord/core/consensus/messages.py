@@ -46,7 +46,7 @@ class DiskProgress:
     last_index: jute.Long
     """Where the log ends, or ended before damage; -1 if not reported."""
 
-    def is_beyond(self, other: "DiskProgress") -> bool:
+    def is_beyond(self, other: DiskProgress) -> bool:
         """Tell whether this disk has come further."""
         return attrs.astuple(self) > attrs.astuple(other)
 

@@ -60,7 +60,7 @@ class LogPrefix:
         return _PREFIX.pack(self.index, self.chain)
 
     @staticmethod
-    def from_jute(data: bytes, at: int) -> "tuple[LogPrefix, int]":
+    def from_jute(data: bytes, at: int) -> tuple[LogPrefix, int]:
         """Read one; return it and where it ends."""
         index, chain = _PREFIX.unpack_from(data, at)
         return LogPrefix(index, chain), at + _PREFIX.size
@@ -103,7 +103,7 @@ class Propose(_Tagged):
         return b"".join([head, *[entry.to_jute() for entry in self.entries]])
 
     @staticmethod
-    def from_jute(data: bytes, at: int) -> "tuple[Propose, int]":
+    def from_jute(data: bytes, at: int) -> tuple[Propose, int]:
         """Read one; return it and where it ends."""
         epoch, initial, index, chain, commit_index, count = _unpack_propose(data, at)
         if count < 0:
@@ -139,7 +139,7 @@ class Ack(_Tagged):
         return _pack_ack(self.epoch, self.disk_id, self.stored, self.gathered)
 
     @staticmethod
-    def from_jute(data: bytes, at: int) -> "tuple[Ack, int]":
+    def from_jute(data: bytes, at: int) -> tuple[Ack, int]:
         """Read one; return it and where it ends."""
         epoch, disk_id, stored, gathered = _unpack_ack(data, at)
         return Ack(epoch, disk_id, stored, gathered), at + _ACK_BYTES
@@ -161,7 +161,7 @@ class Commit(_Tagged):
         return _pack_commit(self.epoch, self.index)
 
     @staticmethod
-    def from_jute(data: bytes, at: int) -> "tuple[Commit, int]":
+    def from_jute(data: bytes, at: int) -> tuple[Commit, int]:
         """Read one; return it and where it ends."""
         epoch, index = _unpack_commit(data, at)
         return Commit(epoch, index), at + _COMMIT_BYTES

@@ -9,7 +9,7 @@ from collections.abc import Callable, Generator, Iterable, Sequence
 from contextlib import closing
 from functools import partial
 from http import HTTPStatus
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 from urllib.parse import parse_qsl
 
 from coord.core.console.answers import NotShownError, Steps, in_hex
@@ -87,7 +87,6 @@ REFUSAL_HEADERS: Final[dict[int, tuple[tuple[str, str], ...]]] = {
 UNAVAILABLE: Final = 503
 RELOADING: Final = "this replica is fetching its state from the leader: wait"
 
-T = TypeVar("T")
 Answer = Callable[[Query, bytes], dict[str, Any] | Steps]
 """Takes the query and the Authorization header."""
 
@@ -352,7 +351,7 @@ class Console:
         yield from self._while_loaded(search.below(query.get("path", "")))
         return search.answer()
 
-    def _while_loaded(self, steps: Generator[None, None, T]) -> Generator[None, None, T]:
+    def _while_loaded[T](self, steps: Generator[None, None, T]) -> Generator[None, None, T]:
         """Pass steps on, but stop if the replica drops the tree that they read."""
         machine = self._replica.machine
         with closing(steps):

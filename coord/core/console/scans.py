@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Generator, Sequence
 from contextlib import closing
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from coord.core.replica.replica import Replica
 
@@ -23,8 +23,6 @@ SHARED_FROM: Final = 1000
 ITEMS_PER_MS: Final = 2
 SCAN_SHARED_MS_MAX: Final = 5000
 """Viewers share a scan 1 ms longer for each ITEMS_PER_MS of those, up to this long."""
-
-T = TypeVar("T")
 
 
 def scan(
@@ -73,7 +71,7 @@ def sharing_ms(replica: Replica, most_ms: int = POLL_MS) -> int:
     return min(max(POLL_MS, size // ITEMS_PER_MS), most_ms) if size >= SHARED_FROM else 0
 
 
-class ReusedScan(Generic[T]):
+class ReusedScan[T]:
     """Caches a scan's result for `least_ms`, or for `rest_times` times as long as the scan took.
 
     However many browsers poll the console, the scans for one cache key then run for only a small

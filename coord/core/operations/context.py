@@ -160,7 +160,7 @@ class ReadView:
 
     def __init__(
         self,
-        context: "Context",
+        context: Context,
         watches: WatchTable,
         access: ReplicaAccess,
     ) -> None:

@@ -9,7 +9,7 @@ ZooKeeper. A write is checked here before it is proposed, so that applying it ca
 """
 
 from collections.abc import Iterator, Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from librt.strings import read_i32_be, read_i64_be
 
@@ -26,7 +26,6 @@ BODY_AT: Final = 8
 Fields = list[Any]
 """The fields of a request. Nullable fields and ACLs keep their length prefix, and others do not."""
 
-Record = TypeVar("Record")
 
 # The forms of fields. Positive: a number of that many bytes. Negative: a length comes first.
 _BOOL: Final = 1
@@ -205,7 +204,7 @@ def first_path(data: bytes, at: int) -> bytes:
     return data[at + 4 : _end(_NEVER_NULL, data, at)]
 
 
-def decoded(record: type[Record], frame: bytes) -> Record:
+def decoded[Record](record: type[Record], frame: bytes) -> Record:
     """Decode a request that is too rare or too complex for a layout."""
     try:
         return jute.decode(record, frame, BODY_AT)[0]

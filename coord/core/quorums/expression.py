@@ -52,7 +52,7 @@ class Single:
         """Return the replica's position; -1 where it has none."""
         return positions.get(self.replica, -1)
 
-    def dual(self) -> "Expression":
+    def dual(self) -> Expression:
         """Return itself: a set meets the replica only by containing it."""
         return self
 
@@ -69,7 +69,7 @@ class Threshold:
     """Holds when the parts that hold weigh at least `need`."""
 
     need: int
-    parts: "tuple[Expression, ...]"
+    parts: tuple[Expression, ...]
     weights: tuple[int, ...]
     support: int = attrs.field(init=False, eq=False, repr=False)
     """The replicas that the expression names, as a mask."""
@@ -121,7 +121,7 @@ class Threshold:
                 return position
         return -1
 
-    def dual(self) -> "Expression":
+    def dual(self) -> Expression:
         """Return the expression that holds for the sets that meet every quorum (X2)."""
         parts = tuple([part.dual() for part in self.parts])
         return Threshold(sum(self.weights) - self.need + 1, parts, self.weights)
@@ -148,7 +148,7 @@ class Threshold:
         return f"choose({self.need}, {', '.join(items)})"
 
 
-def _bracketed(part: "Expression", sign: str) -> str:
+def _bracketed(part: Expression, sign: str) -> str:
     inner = part.sign if isinstance(part, Threshold) else ""
     is_apart = inner == "" or (inner == "*" and sign == "+")
     return str(part) if is_apart else f"({part})"

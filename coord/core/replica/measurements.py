@@ -40,7 +40,7 @@ class Durations:
         self.sum_ms += took_ms * count
         self.count += count
 
-    def include(self, others: "Durations") -> None:
+    def include(self, others: Durations) -> None:
         """Add the durations of another histogram."""
         if others.count:
             self.least_ms = min(self.least_ms, others.least_ms) if self.count else others.least_ms

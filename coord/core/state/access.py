@@ -91,7 +91,7 @@ class Grants:
 class Rights:
     """The rights of one client, valid until users, grants or the access mode change."""
 
-    def __init__(self, access: "AccessTable", identities: tuple[Id, ...]) -> None:
+    def __init__(self, access: AccessTable, identities: tuple[Id, ...]) -> None:
         self.identities = identities
         self.version = access.version
         self.is_stale = any(access.is_stale(each) for each in identities)

@@ -182,31 +182,31 @@ class Settings:
         """Whether a leader hands over when its links are much slower than another voter's."""
         return self._added.get(_LEADER_BY_LINKS) != "false"
 
-    def with_site(self, replica: int, site: str) -> "Settings":
+    def with_site(self, replica: int, site: str) -> Settings:
         """Return a copy with a replica's site set, or removed if empty.
 
         This needs `SITES_LEVEL`.
         """
         return self._with(f"{_SITE}{replica}", site)
 
-    def with_leader_sites(self, sites: Sequence[str]) -> "Settings":
+    def with_leader_sites(self, sites: Sequence[str]) -> Settings:
         """Return the settings with other preferred sites. This needs `SITES_LEVEL`."""
         return self._with(_LEADER_SITES, ",".join(sites))
 
-    def with_leader_by_links(self, *, is_on: bool) -> "Settings":
+    def with_leader_by_links(self, *, is_on: bool) -> Settings:
         """Return a copy with leader transfer for slow links on or off. This needs `SITES_LEVEL`."""
         return self._with(_LEADER_BY_LINKS, "" if is_on else "false")
 
-    def with_access(self, mode: str) -> "Settings":
+    def with_access(self, mode: str) -> Settings:
         """Return the settings with another of `ACCESS_MODES`. This needs `ACCESS_LEVEL`."""
         was_always_open = mode == OPEN and _ACCESS not in self._added
         return self._with(_ACCESS, "" if was_always_open else mode)
 
-    def with_election_port(self, replica: int, port: int | None) -> "Settings":
+    def with_election_port(self, replica: int, port: int | None) -> Settings:
         """Return the settings with a replica's election port; None: the usual one."""
         return self._with(str(replica), str(port or ""))
 
-    def with_digest_algorithms(self, algorithms: Algorithms) -> "Settings":
+    def with_digest_algorithms(self, algorithms: Algorithms) -> Settings:
         """Return the settings with other algorithms. This needs `HASH_ALGORITHMS_LEVEL`."""
         return self._with(_DIGEST, "" if algorithms == DEFAULT_ALGORITHMS else ",".join(algorithms))
 
@@ -215,7 +215,7 @@ class Settings:
         pairs = (word.partition(":") for word in self.additions.decode().split())
         return {key: value for key, _, value in pairs}
 
-    def _with(self, key: str, value: str) -> "Settings":
+    def _with(self, key: str, value: str) -> Settings:
         added = self._added | {key: value}
         keys = sorted(filter(added.get, added), key=lambda each: (len(each), each))  # 9 before 10
         return attrs.evolve(self, additions=" ".join(f"{k}:{added[k]}" for k in keys).encode())

@@ -23,7 +23,7 @@ class Sites:
     leader_by_links: bool | None = None
 
     @classmethod
-    def of(cls, settings: Settings) -> "Sites":
+    def of(cls, settings: Settings) -> Sites:
         """Extract the site settings from the replicated settings."""
         return cls(settings.site_of, settings.leader_sites, settings.leader_by_links)
 
@@ -40,7 +40,7 @@ class Sites:
         return json.dumps(attrs.asdict(self)).encode()
 
     @classmethod
-    def decode(cls, line: bytes) -> "Sites":
+    def decode(cls, line: bytes) -> Sites:
         """Read what `encode` wrote, and ignore the keys of newer releases."""
         told = json.loads(line)
         site_of = {int(replica): site for replica, site in told["site_of"].items()}

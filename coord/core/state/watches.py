@@ -16,7 +16,7 @@ Rules (the first four are ZooKeeper's)
 from collections import deque
 from collections.abc import Hashable, Iterator
 from enum import IntFlag
-from typing import Final, TypeVar
+from typing import Final
 
 from coord.base.wire.errors import QuotaExceeded
 from coord.base.wire.numbers import EventType, WatcherType
@@ -70,11 +70,8 @@ _SHARDS: Final = 1024
 """Paths are spread over so many dictionaries, because resizing a single one blocks for 0.3 s."""
 _SLASH: Final = ord("/")
 
-Key = TypeVar("Key")
-Value = TypeVar("Value")
 
-
-def _compact(entries: dict[Key, Value]) -> dict[Key, Value]:
+def _compact[Key, Value](entries: dict[Key, Value]) -> dict[Key, Value]:
     """Copy a dictionary that has lost most of its entries, since it never shrinks by itself."""
     count = len(entries)
     if count % 16 == 15 and entries.__sizeof__() > 1000 + 100 * count:  # __sizeof__ is slow

@@ -48,7 +48,7 @@ class Metric(NamedTuple):
     text: str = ""
     labels: tuple[str, ...] = ()
 
-    def help(self, text: str, *, labels: tuple[str, ...] = ()) -> "Metric":
+    def help(self, text: str, *, labels: tuple[str, ...] = ()) -> Metric:
         """Return the metric with its help text, and the names of its samples' labels."""
         return self._replace(text=text, labels=labels)
 

@@ -7,10 +7,8 @@ or for a server that has not answered.
 import re
 from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property
-from typing import TypeVar, cast
+from typing import cast
 
-T = TypeVar("T")
-Key = TypeVar("Key")
 Pairs = frozenset[tuple[int, int]]
 
 DISK_HANGS = "the disk hangs: "
@@ -18,12 +16,12 @@ CHECKPOINT_HANGS = f"{DISK_HANGS}a checkpoint"
 """How a replica's warnings begin. In every release, only these tell its two disks apart."""
 
 
-def _field(read: Callable[[Mapping[str, str]], T]) -> T:
+def _field[T](read: Callable[[Mapping[str, str]], T]) -> T:
     """Declare a field. A class of attrs with this many would slow each command's start by 3 ms."""
     return cast(T, cached_property(lambda report: read(report.raw)))
 
 
-def _key(key: str, parse: Callable[[str], T], default: T) -> T:
+def _key[T](key: str, parse: Callable[[str], T], default: T) -> T:
     return _field(lambda raw: parse(raw[key]) if key in raw else default)
 
 
@@ -31,7 +29,7 @@ def _flag(key: str) -> bool:
     return _field(lambda raw: key in raw and raw[key] == "1")
 
 
-def _numbered(form: str, parse: Callable[[str], T]) -> dict[int, T]:
+def _numbered[T](form: str, parse: Callable[[str], T]) -> dict[int, T]:
     """Declare the keys that have a number in place of `{}`."""
     match = re.compile(form.format(r"(\d+)")).fullmatch
     return _field(lambda raw: {int(e[1]): parse(raw[e[0]]) for e in map(match, raw) if e})
@@ -157,12 +155,12 @@ class Report:
         """Whether the server has reported nothing that can be used."""
         return not self.raw or bool(self.fault)
 
-    def at(self, address: str) -> "Report":
+    def at(self, address: str) -> Report:
         """Return the same report under another address."""
         raw = {"address": "", **self.raw} | {"address": address}
         return Report(raw, is_port_closed=self.is_port_closed)
 
-    def without_asker(self) -> "Report":
+    def without_asker(self) -> Report:
         """Return the same report without the connection over which it was asked for."""
         if self.connections is None:
             return self
@@ -175,7 +173,7 @@ def failure(fault: str, cause: OSError | None = None) -> Report:
     return Report({"fault": fault or "unknown error"}, is_port_closed=is_port_closed)
 
 
-def grouped(pairs: Iterable[tuple[Key, T]]) -> dict[Key, list[T]]:
+def grouped[Key, T](pairs: Iterable[tuple[Key, T]]) -> dict[Key, list[T]]:
     """Collect the values of each key, in the order in which they come."""
     groups: dict[Key, list[T]] = {}
     for key, value in pairs:

@@ -85,7 +85,7 @@ class MemoryLog(WritableLog):
 class MemoryProcess(VirtualProcess):
     """A replica of a `MemoryEnsemble`, and its own `LogWriter`."""
 
-    def __init__(self, ensemble: "MemoryEnsemble", number: int) -> None:
+    def __init__(self, ensemble: MemoryEnsemble, number: int) -> None:
         self.is_up = True
         self.is_paused = self.is_due = False
         self.disk = disk = ensemble.disks[number]
@@ -184,7 +184,7 @@ class MemoryProcess(VirtualProcess):
 class PipedLinkEnd(LinkEnd):
     """An end of a link whose frames go through a `Pipe`."""
 
-    def __init__(self, ensemble: "MemoryEnsemble", process: MemoryProcess, peer: int) -> None:
+    def __init__(self, ensemble: MemoryEnsemble, process: MemoryProcess, peer: int) -> None:
         super().__init__(process, peer)
         self.pipe: Pipe
         self._ensemble = ensemble

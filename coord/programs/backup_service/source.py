@@ -8,7 +8,6 @@ first piece, the command stays with it.
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from functools import partial
-from typing import Generic, TypeVar
 
 import trio
 
@@ -26,17 +25,18 @@ from coord.programs.admin_requests import (
 )
 from coord.server.backups.backup_file import BackupReader
 
-Result = TypeVar("Result")
 Fetch = Callable[[int], Awaitable[list[bytes]]]
 """Returns the piece of a number, and perhaps more. Raises BadArguments if the backup is lost."""
 
 
-async def with_backup(zk: Client, read: Callable[[bytes, Fetch], Awaitable[Result]]) -> Result:
+async def with_backup[Result](
+    zk: Client, read: Callable[[bytes, Fetch], Awaitable[Result]]
+) -> Result:
     """Begin a backup, and call `read` with its first piece. Raises as `backup_piece`."""
     return await _Search(zk, read).run()
 
 
-class _Search(Generic[Result]):
+class _Search[Result]:
     def __init__(self, zk: Client, read: Callable[[bytes, Fetch], Awaitable[Result]]) -> None:
         self._zk = zk
         self._read = read

@@ -37,7 +37,7 @@ class Authority:
     _key: ec.EllipticCurvePrivateKey
 
     @classmethod
-    def new(cls) -> "Authority":
+    def new(cls) -> Authority:
         """Make an authority. Its name is unique, because a client may trust several."""
         key = _new_key()
         name = f"coord authority {secrets.token_hex(4)}"
@@ -45,7 +45,7 @@ class Authority:
         return cls(draft.issuer_name(_named(name)).sign(key, hashes.SHA256()), key)
 
     @classmethod
-    def of(cls, certificate_pem: bytes, key_pem: bytes) -> "Authority":
+    def of(cls, certificate_pem: bytes, key_pem: bytes) -> Authority:
         """Load an authority from PEM. Raise ValueError if it is invalid or has expired."""
         try:
             certificate = x509.load_pem_x509_certificate(certificate_pem)

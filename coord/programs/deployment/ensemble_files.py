@@ -216,10 +216,10 @@ class EnsembleFiles:
     data_dir: PurePosixPath
     program: PurePosixPath
     password: str = attrs.field(repr=False)
-    authority: "Authority | None" = None
+    authority: "Authority | None" = None  # noqa: UP037 - or the class would import cryptography
     """None with --open. Otherwise the ensemble uses TLS and enforces grants."""
     gateways: Sequence[Address] = ()
-    http_authority: "Authority | None" = None
+    http_authority: "Authority | None" = None  # noqa: UP037
     sites: Sites = attrs.field(factory=Sites)
     has_metrics: bool = False
     backup_folder: str | None = None

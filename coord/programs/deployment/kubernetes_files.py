@@ -92,7 +92,7 @@ secretGenerator:
 
 
 def secret_texts(
-    namespace: str, authorities: "type[Authority]", password: str
+    namespace: str, authorities: type[Authority], password: str
 ) -> Iterator[tuple[str, str, int]]:
     """Yield the path in the folder, the text and the mode of each file."""
     yield PASSWORD, password, 0o600

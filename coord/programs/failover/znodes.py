@@ -10,7 +10,7 @@ The console decodes them from a replica's store, so this module does not import 
 
 import json
 from collections.abc import Mapping
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 from urllib.parse import quote, unquote
 
 import attrs
@@ -18,7 +18,6 @@ import cattrs
 
 from coord.programs.failover.rules.state import Election, Health, Report, Switch, View
 
-Stored = TypeVar("Stored", Election, Report, Switch)
 STATE: Final = "/state"
 SWITCH: Final = "/switch"
 ALIVE: Final = "/alive"
@@ -79,7 +78,7 @@ def is_election(data: bytes) -> bool:
     return _decoded(data, Election) is not None
 
 
-def _decoded(data: bytes, kind: type[Stored]) -> Stored | None:
+def _decoded[Stored: (Election, Report, Switch)](data: bytes, kind: type[Stored]) -> Stored | None:
     """Return None for foreign data. They include `{}`, which would pass for the defaults."""
     try:
         fields = json.loads(data)

@@ -6,7 +6,7 @@ When you change the client's internals, check this module and the code that uses
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from coord.base.wire.connection import Reply
 from coord.client import Client, SessionExpired
@@ -43,8 +43,6 @@ __all__ = [
     "watch_queue",
 ]
 
-Result = TypeVar("Result")
-
 
 def trio_client(proxy: Any) -> Client:
     """Return the Trio client that an asyncio client wraps."""
@@ -52,7 +50,7 @@ def trio_client(proxy: Any) -> Client:
     return zk
 
 
-async def run_in_trio(
+async def run_in_trio[Result](
     proxy: Any, work: Callable[..., Awaitable[Result]], *arguments: object
 ) -> Result:
     """Run `work(zk, *arguments)` in the Trio thread of a client for asyncio."""

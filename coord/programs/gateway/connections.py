@@ -48,7 +48,7 @@ class Connection(asyncio.BufferedProtocol):
     The application finds this object in the ASGI scope's `state`.
     """
 
-    def __init__(self, server: "Server", sock: socket.socket, host: str) -> None:
+    def __init__(self, server: Server, sock: socket.socket, host: str) -> None:
         self.server = server
         self._socket = sock
         self.address = host.removeprefix("::ffff:") if "." in host else host

@@ -19,7 +19,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, ExitStack
 from hashlib import sha256
 from time import monotonic
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import attrs
 
@@ -31,7 +31,6 @@ from coord.programs.gateway.logs import FailedLogins, log_bug
 from coord.programs.gateway.problems import Problem
 from coord.programs.gateway.takes import interrupt
 
-Result = TypeVar("Result")
 Connect = Callable[[ClientConfig], AbstractAsyncContextManager[Any]]
 """Opens a client for asyncio, without waiting for a session."""
 
@@ -71,7 +70,9 @@ class Login:
         """The fatal error of this login's client, if any."""
         self.is_refused = False
 
-    async def run(self, work: Callable[..., Awaitable[Result]], *arguments: object) -> Result:
+    async def run[Result](
+        self, work: Callable[..., Awaitable[Result]], *arguments: object
+    ) -> Result:
         """Run `work(zk, *arguments)` in the Trio thread, with the client for Trio."""
         return await run_in_trio(self.zk, work, *arguments)
 

@@ -13,12 +13,9 @@ import asyncio
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
-from typing import TypeVar
 
 from coord.base.host.clock import boottime
 from coord.client import ClientClosed, ZooKeeperError
-
-Result = TypeVar("Result")
 
 
 def interrupt(limit: asyncio.Timeout) -> None:
@@ -39,7 +36,7 @@ class Takes:
         """How many DELETEs without a token are running."""
         self._deleted_at = -math.inf
 
-    async def run(
+    async def run[Result](
         self,
         take: Callable[[], Awaitable[Result]],
         settle: Callable[[], Awaitable[None]],

@@ -58,7 +58,7 @@ class Census:
     absent: frozenset[Place] = frozenset()
     """The addresses that neither list nor count."""
 
-    def without(self, sessions: Collection[int]) -> "Census":
+    def without(self, sessions: Collection[int]) -> Census:
         """Leave out these sessions."""
         others = tuple(each for each in self.connections if each.session not in sessions)
         return attrs.evolve(self, connections=others)

@@ -11,7 +11,7 @@ session, the relay rewrites its handshake to name the session that replaced it.
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import partial, wraps
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 import attrs
 import trio
@@ -35,8 +35,6 @@ PIECE_BYTES: Final = 64 << 10
 HANDSHAKE_S_MIN: Final = 1.0
 """A server gets at least this long for the handshake, however short the session timeout."""
 
-Method = TypeVar("Method", bound=Callable[..., Awaitable[Any]])
-
 
 @attrs.frozen
 class Shutting:
@@ -48,11 +46,11 @@ class Shutting:
     """The znodes whose ACL a client may have changed since `forget_changed_acls`."""
 
 
-def _in_own_loop(method: Method) -> Method:
+def _in_own_loop[Method: Callable[..., Awaitable[Any]]](method: Method) -> Method:
     """Make a method callable from other threads; it always runs in the relay's event loop."""
 
     @wraps(method)
-    async def call(relay: "ClientRelay", *arguments: object) -> object:
+    async def call(relay: ClientRelay, *arguments: object) -> object:
         work = partial(method, relay, *arguments)
         if trio.lowlevel.current_trio_token() is relay.token:
             return await work()

@@ -42,7 +42,7 @@ class Note:
         return json.dumps({"release": attrs.asdict(self)}).encode()
 
     @classmethod
-    def read(cls, data: bytes) -> "Note | None":
+    def read(cls, data: bytes) -> Note | None:
         """Parse the data of a marker znode. Return None if it is not a release note."""
         with suppress(
             ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError

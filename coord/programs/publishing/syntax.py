@@ -76,7 +76,7 @@ def _wrong_yaml_line(text: str) -> int | None:
         return min(error.problem_mark.line + 1 if error.problem_mark else 1, _last_line(text))
 
 
-def _duplicate_lines(waiting: "list[yaml.Node]") -> Iterator[int]:
+def _duplicate_lines(waiting: list[yaml.Node]) -> Iterator[int]:
     """Yield the lines of repeated keys, which YAML forbids but PyYAML overlooks."""
     visited = set()  # YAML aliases can lead to the same node twice, or form a cycle
     while waiting:

@@ -85,7 +85,7 @@ class Backup:
         taken_ms: int,
         least_index: int = 1,
         check_record: Callable[[bytes], None] | None = None,
-    ) -> "Backup | None":
+    ) -> Backup | None:
         """Begin a backup of the tree's last checkpoint.
 
         Returns None if that is older than `least_index`, or the tree is still being checked or
@@ -118,7 +118,7 @@ class Backup:
         export = SnapshotReader(view, checkpoint, monotonic, rows_sent, check_record)
         return cls(summary, export)
 
-    def __iter__(self) -> "Backup":
+    def __iter__(self) -> Backup:
         return self
 
     def __next__(self) -> bytes:

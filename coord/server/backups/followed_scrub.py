@@ -42,14 +42,14 @@ class _Reading:
     read_s: float
 
     @classmethod
-    def of(cls, place: str, now_s: float) -> "_Reading":
+    def of(cls, place: str, now_s: float) -> _Reading:
         try:
             status = os.stat(place)
         except FileNotFoundError:
             return cls(-1, 0, now_s)
         return cls(status.st_size, status.st_ctime_ns, now_s)
 
-    def is_outdated(self, now: "_Reading", *, is_newest: bool) -> bool:
+    def is_outdated(self, now: _Reading, *, is_newest: bool) -> bool:
         if is_newest and now.read_s - self.read_s > now.size / BYTES_PER_S:
             return True
         only_grows = is_newest and now.size > self.size

@@ -52,7 +52,7 @@ class ConfigError(Exception):
 
 
 def _between(low: int, high: int) -> Any:
-    def check(_instance: object, attribute: "attrs.Attribute[int]", value: int) -> None:
+    def check(_instance: object, attribute: attrs.Attribute[int], value: int) -> None:
         if not low <= value <= high:
             raise ValueError(f"{attribute.name} must be between {low} and {high}, not {value}")
 
@@ -63,7 +63,7 @@ def _one_of(words: Collection[str]) -> Any:
     *others, last = (f'"{word}"' for word in words)
     allowed = f"{', '.join(others)} or {last}"
 
-    def check(_instance: object, attribute: "attrs.Attribute[str]", value: str) -> None:
+    def check(_instance: object, attribute: attrs.Attribute[str], value: str) -> None:
         if value not in words:
             raise ValueError(f"{attribute.name} must be {allowed}, not {value!r}")
 
@@ -71,7 +71,7 @@ def _one_of(words: Collection[str]) -> Any:
 
 
 def _accepted_by(parse_value: Callable[[Any], object]) -> Any:
-    def check(_instance: object, attribute: "attrs.Attribute[Any]", value: object) -> None:
+    def check(_instance: object, attribute: attrs.Attribute[Any], value: object) -> None:
         try:
             if value:
                 parse_value(value)
@@ -463,7 +463,7 @@ _READERS: dict[object, Callable[[object], object]] = {
 }
 
 
-def keys_of(cls: type) -> "dict[str, attrs.Attribute[Any]]":
+def keys_of(cls: type) -> dict[str, attrs.Attribute[Any]]:
     """Return the fields of a class that a file may set."""
     return {field.name: field for field in attrs.fields(cls) if field.type is not FileFacts}
 
@@ -516,7 +516,7 @@ def _instead(key: str, known: Collection[str]) -> str:
     )
 
 
-def _value(field: "attrs.Attribute[Any]", value: object, faults: list[str]) -> object:
+def _value(field: attrs.Attribute[Any], value: object, faults: list[str]) -> object:
     """Convert a field's value; raises ValueError. Faults in nested tables go to `faults`."""
     kind: object = field.type
     if kind == tuple[ReplicaConfig, ...]:

@@ -90,7 +90,7 @@ class DigestLogin(Login):
 class TicketLogin(Login):
     """One client's login with a Kerberos ticket."""
 
-    def __init__(self, context: "gssapi.SecurityContext", form: str) -> None:
+    def __init__(self, context: gssapi.SecurityContext, form: str) -> None:
         self._context = context
         self._form = form
         self._has_offered = False
@@ -146,7 +146,7 @@ def logins(
     return begin
 
 
-def _accepting(keytab: Path) -> "Callable[[], gssapi.SecurityContext]":
+def _accepting(keytab: Path) -> Callable[[], gssapi.SecurityContext]:
     try:
         import gssapi
     except ImportError:

@@ -9,11 +9,10 @@ import time
 import traceback
 from collections.abc import Callable, Generator
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from coord.server.storage.errors import StorageError
 
-T = TypeVar("T")
 FAILED_ANSWER: Final = (
     b"the request has failed with an internal error: the replica's log says why\n"
 )
@@ -66,7 +65,7 @@ class Containment:
         )
         return True
 
-    def steps(self, steps: Generator[None, None, T], instead: T) -> Generator[None, None, T]:
+    def steps[T](self, steps: Generator[None, None, T], instead: T) -> Generator[None, None, T]:
         """Contain an answer that is built in steps; return `instead` if it fails."""
         with self:
             return (yield from steps)

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from importlib import import_module
 from types import FunctionType
-from typing import Final, TypeVar
+from typing import Final
 
 import attrs
 import trio
@@ -26,7 +26,6 @@ from coord.server.driver.net.tls import await_certificate
 from coord.server.driver.service_manager import ServiceManager
 from coord.server.storage.file_systems import doubts
 
-T = TypeVar("T")
 HAND_OVER_S: Final = 2.0
 POLL_S: Final = 0.01
 WARM_UP_AFTER_S: Final = 0.05
@@ -117,7 +116,7 @@ async def can_begin(
     return await before_a_signal(wait, status, service_manager, signals) or False
 
 
-async def before_a_signal(
+async def before_a_signal[T](
     wait: Callable[[], Awaitable[T]],
     status: str,
     service_manager: ServiceManager,
@@ -226,7 +225,7 @@ async def hand_over(
     return bool(found)
 
 
-async def _until_signal(
+async def _until_signal[T](
     signals: AsyncIterator[int],
     wait: Callable[[], Awaitable[T]],
     *meanwhile: Callable[[], Awaitable[None]],

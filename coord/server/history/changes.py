@@ -55,7 +55,7 @@ class ZnodeVersion:
     """Whether the history no longer has the data. `data` is empty then: never write it back."""
 
     @classmethod
-    def of(cls, record: bytes) -> "ZnodeVersion":
+    def of(cls, record: bytes) -> ZnodeVersion:
         """Read a stored record."""
         stat = znode.stat_of(record)
         data = znode.data_of(record)
@@ -92,7 +92,7 @@ class Author:
         return [f"{u} (claimed, not verified)" if u in self.claimed else u for u in self.users]
 
     @classmethod
-    def of(cls, session: int, encoded_identities: bytes, acl: bytes = OPEN_ACL) -> "Author":
+    def of(cls, session: int, encoded_identities: bytes, acl: bytes = OPEN_ACL) -> Author:
         """Build the author from a write's identities. The znode's `acl` may verify a login."""
         ids = identities_of(encoded_identities)
         users = (

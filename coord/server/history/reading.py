@@ -88,7 +88,7 @@ class ZnodeHistory:
         changes = (each for each in reversed(self.events) if isinstance(each, ZnodeChange))
         return next((each.after or each.before for each in changes), None) or wanted
 
-    def forgetting(self, marks: Sequence[ForgetMark]) -> "ZnodeHistory":
+    def forgetting(self, marks: Sequence[ForgetMark]) -> ZnodeHistory:
         """Return a backup's history without the values that these requests to forget cover."""
         if not marks:
             return self

@@ -179,7 +179,7 @@ class Removed:
     """The same for all other znodes."""
 
     @classmethod
-    def read(cls, folder: Path) -> "Removed":
+    def read(cls, folder: Path) -> Removed:
         """Load the record. Raises OSError, or ValueError if the checksum is wrong."""
         forgotten_zxid, lasting = _read_checked(folder / _REMOVED) or (0, {})
         evictions = (

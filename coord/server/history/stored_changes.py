@@ -44,7 +44,7 @@ class StoredChange(NamedTuple):
     after: bytes
 
     @classmethod
-    def at(cls, changes: bytes, start: int) -> "StoredChange":
+    def at(cls, changes: bytes, start: int) -> StoredChange:
         """Decode the change at the byte offset `start`."""
         fields = list(_HEAD.unpack_from(changes, start)[1:])
         at = start + _HEAD.size
@@ -59,7 +59,7 @@ class StoredChange(NamedTuple):
         rest = b"".join(len(each).to_bytes(4) + each for each in self[5:])
         return _HEAD.pack(_HEAD.size + len(rest), *self[:5]) + rest
 
-    def forgetting(self, marks: Sequence[ForgetMark]) -> "StoredChange":
+    def forgetting(self, marks: Sequence[ForgetMark]) -> StoredChange:
         """Return a copy of the change, with the values erased that `forget` requests cover."""
         sides = []
         has_values = self.has_values

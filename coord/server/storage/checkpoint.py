@@ -31,7 +31,7 @@ from math import inf
 from operator import itemgetter
 from struct import Struct
 from time import perf_counter
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import attrs
 import lmdb
@@ -55,8 +55,6 @@ from coord.server.storage.tree_file import (
 
 Change = tuple[bytes, bytes | None]
 """A key or a child's name, and its new value; None deletes it."""
-Item = TypeVar("Item")
-Pair = TypeVar("Pair", bound=tuple[bytes, Any])
 
 _SLASH: Final = b"/"[0]
 _KEY: Final = itemgetter(0)
@@ -172,14 +170,16 @@ def _stored(key: bytes, name: bytes, record: bytes | None) -> bytes | None:
     return None if record is None else with_checksum(key, value_of(name, record))
 
 
-def slices(items: Iterable[Item], size: int) -> Iterator[list[Item]]:
+def slices[Item](items: Iterable[Item], size: int) -> Iterator[list[Item]]:
     """Yield lists of up to `size` items."""
     rest = iter(items)
     while part := list(islice(rest, size)):
         yield part
 
 
-def _in_order(pairs: list[Pair], run: int, size: int) -> Iterator[list[Pair]]:
+def _in_order[Pair: tuple[bytes, Any]](
+    pairs: list[Pair], run: int, size: int
+) -> Iterator[list[Pair]]:
     runs: list[list[Pair]] = []
     for part in slices(pairs, run):
         part.sort(key=_KEY)

@@ -85,7 +85,7 @@ class _State:
         self.hard, self.base, self.last_index = hard, base, last_index
         self.tree, self.distrust, self.configuration = tree, distrust, configuration
 
-    def copy(self) -> "_State":
+    def copy(self) -> _State:
         return _State(
             self.hard, self.base, self.last_index, self.tree, self.distrust, self.configuration
         )

@@ -9,12 +9,9 @@ import os
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
 
 from coord.server.storage.lmdb_environment import DATA
 from coord.server.storage.tree import TreeStore
-
-Item = TypeVar("Item")
 
 
 def unmap_pages(tree: TreeStore) -> None:
@@ -30,7 +27,7 @@ def unmap_pages(tree: TreeStore) -> None:
                 ctypes.CDLL(None).madvise(ctypes.c_void_p(start), size, mmap.MADV_DONTNEED)
 
 
-def unmapping(tree: TreeStore, items: Iterable[Item], every: int) -> Iterator[Item]:
+def unmapping[Item](tree: TreeStore, items: Iterable[Item], every: int) -> Iterator[Item]:
     """Yield items that are read from a tree, and release its pages once in `every` items."""
     for count, item in enumerate(items):
         if count % every == 0:

@@ -189,7 +189,7 @@ class Memtable:
         self._name()
         return self._names.get(parent, _NO_NAMES)
 
-    def copy_of_nodes(self) -> "Memtable":
+    def copy_of_nodes(self) -> Memtable:
         """Return a copy that answers `records` and `names_changed` as this memtable does now."""
         copy = Memtable()
         copy.records = self.records.copy()

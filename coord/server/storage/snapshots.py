@@ -111,7 +111,7 @@ class SnapshotReader:
     @classmethod
     def begin(
         cls, tree: TreeStore, least_index: int = 0, *, clock: Callable[[], float] = monotonic
-    ) -> "SnapshotReader | None":
+    ) -> SnapshotReader | None:
         """Export the last checkpoint; None as long as `TreeStore.share` returns None."""
         shared = tree.share(least_index)
         return None if shared is None else cls(*shared, clock, {})

@@ -58,7 +58,7 @@ class Storage:
         may_lack_entries: bool = False,
         suspects_log: bool = False,
         salvages: bool = False,
-    ) -> "Storage":
+    ) -> Storage:
         """Open or create the data folder; raises DataFolderError, Damaged or StorageFailed.
 
         `may_lack_tree` accepts a damaged tree and damaged entries, because peers can send them.

@@ -103,7 +103,7 @@ class TreeStore(Store):
         cache_bytes: int = CACHE_BYTES,
         limits: CheckpointLimits = CHECKPOINT_LIMITS,
         map_bytes: int = MAP_BYTES,
-    ) -> "TreeStore":
+    ) -> TreeStore:
         """Create an empty tree, durably, in a new folder."""
         create_folder(path)
         tree = cls.open(path, cache_bytes=cache_bytes, limits=limits, map_bytes=map_bytes)
@@ -119,7 +119,7 @@ class TreeStore(Store):
         limits: CheckpointLimits = CHECKPOINT_LIMITS,
         map_bytes: int = MAP_BYTES,
         checked_bytes_max: int = CHECKED_BYTES_MAX,
-    ) -> "TreeStore":
+    ) -> TreeStore:
         """Open a tree at its last checkpoint. A large one is checked later, by `scrub`."""
         file = path / DATA
         size = file.stat().st_size if is_there(file) else 0

@@ -119,7 +119,7 @@ class Checkpoint:
         return packed_point(self.position) + self.configuration
 
     @classmethod
-    def decode(cls, data: bytes) -> "Checkpoint":
+    def decode(cls, data: bytes) -> Checkpoint:
         """Decode the stored form."""
         return cls(LogPosition(*POINT.unpack_from(data)), data[POINT.size :])
 
@@ -258,7 +258,7 @@ class TreeView:
         assert self._transaction is not None, "a bug in coord: a dropped view must not be read"
         return self._transaction
 
-    def hold(self) -> "TreeView":
+    def hold(self) -> TreeView:
         """Add a reference."""
         self._holders += 1
         return self

@@ -199,7 +199,7 @@ Part = TypeVar("Part")
 
 
 @dataclass
-class Of(Generic[Part]):
+class Of(Generic[Part]):  # noqa: UP046 - users write this too
     other: int
     a: Part
 

@@ -21,7 +21,7 @@ NO_CHOICE = "a value in the data is none of its field's choices"
 @attrs.frozen
 class Chain:
     services: tuple[Service, ...]
-    next: "Chain | None" = None
+    next: Chain | None = None
 
 
 @pytest.fixture

@@ -79,10 +79,10 @@ async def task(*_: object) -> None:
 class Anything:
     """A placeholder for a user's object in an example. Any attribute, call or await works."""
 
-    def __call__(self, *_: object, **__: object) -> "Anything":
+    def __call__(self, *_: object, **__: object) -> Anything:
         return self
 
-    def __getattr__(self, name: str) -> "Anything":
+    def __getattr__(self, name: str) -> Anything:
         return self
 
     def __await__(self) -> Generator[Any]:

@@ -170,7 +170,7 @@ class FakeConnection:
     cut_off: set[int]
     wire: ServerConnection = attrs.field(factory=ServerConnection)
     session: StagedSession | None = None
-    attached: "Attachment | None" = None
+    attached: Attachment | None = None
     outbox: list[bytes] = attrs.field(factory=list)
     wake: trio.Event = attrs.field(factory=trio.Event)
     is_ending: bool = False

@@ -75,7 +75,7 @@ class Asked:
 class RelayedConnection:
     """One client's connection through the relay: a stream to the client, a socket to a server."""
 
-    relay: "Relay"
+    relay: Relay
     stream: trio.StapledStream
     upstream: trio.SocketStream
     port: int

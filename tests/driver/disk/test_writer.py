@@ -17,7 +17,7 @@ from tests.support.descriptors import readable
 class Bulk:
     """A stand-in for a checkpoint, which holds megabytes of changes and must be freed."""
 
-    def commit(self) -> "Bulk":
+    def commit(self) -> Bulk:
         return self
 
     def committed(self, _result: object) -> None:

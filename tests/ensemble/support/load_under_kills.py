@@ -231,7 +231,7 @@ class LoadUnderKills:
         self.watchers = [Watcher(ensemble, i, timeout_ms=watcher_timeout_ms) for i in ids]
         self.clients: list[ResumingClient] = [*self.watchers, *self.writers]
 
-    def __enter__(self) -> "LoadUnderKills":
+    def __enter__(self) -> LoadUnderKills:
         with Probe(self.ensemble.address(self.ensemble.leader())) as probe:
             probe.create(BASE)
         for client in self.clients:

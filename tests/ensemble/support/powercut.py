@@ -130,7 +130,7 @@ class TracedDisk:
     _synchronous: set[int] = attrs.field(factory=set)
 
     @classmethod
-    def at(cls, moment: float, log: Path, folder: Path) -> "TracedDisk":
+    def at(cls, moment: float, log: Path, folder: Path) -> TracedDisk:
         """Replay a strace log up to the wall-clock time `moment`.
 
         `folder` must have begun empty.

@@ -339,7 +339,7 @@ class RandomRequests:
         code = self.chance.choice((frames.GET_DATA, frames.GET_CHILDREN))
         return code, text(self._path()) + boolean(False)
 
-    _MAKERS: tuple[Callable[["RandomRequests", int], tuple[int, bytes]], ...] = (
+    _MAKERS: tuple[Callable[[RandomRequests, int], tuple[int, bytes]], ...] = (
         *[_create] * 6,
         *[_delete] * 3,
         *[_set] * 4,

@@ -26,7 +26,7 @@ GET_WIDE = r.GetDataRequest("/wide", watch=False)
 class Counted(Listing):
     """A listing of children that tells its store how many names were read, and when it closes."""
 
-    def __init__(self, store: "CountingStore", values: list[bytes]) -> None:
+    def __init__(self, store: CountingStore, values: list[bytes]) -> None:
         super().__init__(values)
         self.store = store
         store.open_listings.append(self)

@@ -82,7 +82,7 @@ class Outage:
         self.harms = {holder: Harm() for holder in HOLDERS}
         self._holding = 0
 
-    def run(self) -> "Outage":
+    def run(self) -> Outage:
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(server_choice, "random", _LongestPauses(0))
             Story(self._story, has_tls=False, crowd=0).to_the_end()

@@ -67,7 +67,7 @@ class SimulatedEpoll:
 class SimulatedMesh(Mesh):
     """The server's manager of links to the other replicas, changed to dial simulated machines."""
 
-    def __init__(self, life: "ServerLife", nursery: trio.Nursery) -> None:
+    def __init__(self, life: ServerLife, nursery: trio.Nursery) -> None:
         self._life = life
         self._world = world = life.host.world
         # The simulated handshake leaves no certificates to check.
@@ -110,7 +110,7 @@ class SimulatedMesh(Mesh):
 class TcpConnection(ConnectionEnd):
     """The replica's end of a client's connection."""
 
-    def __init__(self, life: "ServerLife", sock: Socket) -> None:
+    def __init__(self, life: ServerLife, sock: Socket) -> None:
         super().__init__(life, sock.fileno(), f"{sock.other.machine.name}:{sock.fileno()}")
         self._socket = sock
         sock.on_ready = partial(life.input, self._read)

@@ -29,7 +29,7 @@ class Kernels:
     dials nothing: these replicas dial by themselves.
     """
 
-    def __init__(self, world: "LivenessWorld") -> None:
+    def __init__(self, world: LivenessWorld) -> None:
         self._world = world
         self.sent: dict[str, int] = {}
 

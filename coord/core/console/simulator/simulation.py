@@ -44,7 +44,7 @@ Draw = Callable[[int, int], int]
 class SimulatedReplica(NodeDriver):
     """One process of a replica: its node, and the writes that wait there."""
 
-    def __init__(self, run: "SimulatedVoters", settings: NodeSettings, draw: Draw) -> None:
+    def __init__(self, run: SimulatedVoters, settings: NodeSettings, draw: Draw) -> None:
         super().__init__()
         self.id = settings.id
         self._run = run
@@ -93,7 +93,7 @@ class SimulatedReplica(NodeDriver):
         else:
             self.node.receive(sender, message)
 
-    def connect(self, peer: "SimulatedReplica") -> None:
+    def connect(self, peer: SimulatedReplica) -> None:
         """Tell the node of a new link."""
         self.node.connected(peer.id, peer.log.disk_id, counts=True, belongs=peer.node.ensemble != 0)
 

@@ -63,7 +63,7 @@ class InFlightRequest:
     """A request whose reply is not known yet."""
 
     def __init__(
-        self, connection: "Connection", xid: int, opcode: int, since_ms: int, size: int
+        self, connection: Connection, xid: int, opcode: int, since_ms: int, size: int
     ) -> None:
         self.connection = connection
         self.xid = xid

@@ -52,7 +52,7 @@ class Load:
     sessions: int = 0
     watches: int = 0
 
-    def add(self, other: "Load | LoadRow") -> None:
+    def add(self, other: Load | LoadRow) -> None:
         """Add the figures of another row."""
         self.reads += other.reads
         self.writes += other.writes

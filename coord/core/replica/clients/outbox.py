@@ -95,7 +95,7 @@ NOWHERE: Final = Nowhere()
 class SlicedReply:
     """A long reply that is being built; it holds its place in the output."""
 
-    def __init__(self, outbox: "Outbox", slices: Slices) -> None:
+    def __init__(self, outbox: Outbox, slices: Slices) -> None:
         self.outbox = outbox
         self.slices = slices
         self.gathered_bytes = 0

@@ -118,7 +118,7 @@ class LinkTransport(Protocol):
 OnSilence = Callable[["Link"], None]
 
 
-def _keep(_link: "Link") -> None:
+def _keep(_link: Link) -> None:
     """Ignore a silent link: the default, for a driver without sockets."""
 
 

@@ -87,12 +87,12 @@ class Election:
         """No term with this token, or a lower one, goes on."""
         return self.token if self.phase is Phase.VACANT else self.token - 1
 
-    def without_holder(self) -> "Election":
+    def without_holder(self) -> Election:
         """Rule 7: return the vacancy after a holder's sidecar has vanished."""
         unfenced = tuple(sorted({*self.unfenced, self.holder}))
         return attrs.evolve(self, phase=Phase.VACANT, holder="", unfenced=unfenced)
 
-    def forgetting(self, name: str) -> "Election":
+    def forgetting(self, name: str) -> Election:
         """Return the election without a copy whose sidecar is gone for good."""
         election = self.without_holder() if self.holder == name else self
         candidates = self.candidates and tuple(each for each in self.candidates if each != name)
@@ -100,7 +100,7 @@ class Election:
         members = {each: host for each, host in self.members.items() if each != name}
         return attrs.evolve(election, candidates=candidates, unfenced=unfenced, members=members)
 
-    def listing(self, reports: "Mapping[str, Report]") -> "Election":
+    def listing(self, reports: Mapping[str, Report]) -> Election:
         """Return the election with these copies and its candidates among its members."""
         hosts = {name: report.host_name for name, report in reports.items()}
         members = {**dict.fromkeys(self.candidates or (), ""), **self.members, **hosts}

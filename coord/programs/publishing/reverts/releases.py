@@ -99,7 +99,7 @@ class Write:
         """Whether the transaction only deletes znodes, as a step of a recursive delete does."""
         return all(each.action == Action.DELETED for each in self.changes)
 
-    def overflows(self, earlier: "Write") -> bool:
+    def overflows(self, earlier: Write) -> bool:
         """Whether this transaction and `earlier` look like one release that was split for size."""
         both = [*earlier.changes, *self.changes]
         sizes = (len(e.after.data) + len(e.after.encoded_acl) for e in both if e.after)

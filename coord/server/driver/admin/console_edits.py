@@ -100,7 +100,7 @@ class PostedEdit:
     """Whether the user saw that the znode to create did not exist."""
 
     @classmethod
-    def of(cls, body: bytes) -> "PostedEdit":
+    def of(cls, body: bytes) -> PostedEdit:
         """Parse a JSON object, with `data` and `acl` in base64, and `zxid` in hexadecimal."""
         try:
             fields = json.loads(body)

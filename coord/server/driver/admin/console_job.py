@@ -83,7 +83,7 @@ def history(
     return result if zxid is not None else result | {"backup": backup}
 
 
-def _described(past: "ZnodeHistory", zxid: int | None) -> dict[str, Any]:
+def _described(past: ZnodeHistory, zxid: int | None) -> dict[str, Any]:
     """Return the newest changes of a znode, or with `zxid` the data and ACL of one version."""
     if zxid is None:
         return {
@@ -109,7 +109,7 @@ def _described(past: "ZnodeHistory", zxid: int | None) -> dict[str, Any]:
     }
 
 
-def _change(change: "ZnodeChange") -> dict[str, Any]:
+def _change(change: ZnodeChange) -> dict[str, Any]:
     after = change.after
     author = change.author
     return {

@@ -34,7 +34,7 @@ class ConsoleSession:
         self._events: deque[ClientEvent] = deque()
 
     @classmethod
-    def at_own_replica(cls, admit: Admit, browser: str) -> "ConsoleSession":
+    def at_own_replica(cls, admit: Admit, browser: str) -> ConsoleSession:
         """Connect for a user at the address `browser`.
 
         The replica sees the address `console@HOST:PORT`, which names the browser in the audit log.

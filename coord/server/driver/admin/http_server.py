@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Generator
 from contextlib import closing, suppress
 from email.utils import formatdate
 from http import HTTPStatus
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 import attrs
 import h11
@@ -41,10 +41,8 @@ ALLOW: Final = (("Allow", b", ".join(METHODS).decode()),)
 _ORIGIN: Final = re.compile(r"^https?://[^/?]*", re.IGNORECASE)
 """The scheme and host, which precede the path in a request that names a whole URL."""
 
-T = TypeVar("T")
 
-
-async def in_turns(steps: Generator[None, None, T]) -> T:
+async def in_turns[T](steps: Generator[None, None, T]) -> T:
     """Return a generator's result; other tasks run between its steps."""
     with closing(steps):
         while True:

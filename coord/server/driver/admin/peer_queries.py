@@ -9,7 +9,7 @@ import re
 import ssl
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
@@ -32,8 +32,6 @@ ANSWER_WITHIN_S: Final = 2.0
 ANSWER_BYTES_MAX: Final = 4 << 20
 """Enough for the list of 40,000 clients."""
 _CONNECTION: Final = re.compile(rb" /(\S+)\[\d+\]\(queued=\d+,recved=(\d+),.*sid=0x([0-9a-f]+),")
-
-T = TypeVar("T")
 
 
 class Neighbours:
@@ -72,7 +70,7 @@ class Neighbours:
                 fresh_s = min(len(clients) // CLIENTS_PER_S, CLIENTS_FRESH_S_MAX)
                 self._clients_until = trio.current_time() + max(fresh_s, CLIENTS_FRESH_S)
 
-    async def _ask_all(self, ask: Callable[[EnsembleMember], Awaitable[T]]) -> dict[int, T]:
+    async def _ask_all[T](self, ask: Callable[[EnsembleMember], Awaitable[T]]) -> dict[int, T]:
         answers: dict[int, T] = {}
 
         async def note(member: EnsembleMember) -> None:

@@ -92,7 +92,7 @@ class _Caller(Handler):
     """An accepted connection. It is either in the poller, or in a queue of `Handshakes`."""
 
     def __init__(
-        self, sock: socket.socket, address: str, enqueue: Callable[["_Caller"], None]
+        self, sock: socket.socket, address: str, enqueue: Callable[[_Caller], None]
     ) -> None:
         self.socket = sock
         self.address = address

@@ -43,7 +43,7 @@ class _Sessions:
                 self.authority_ends_s[link.subject] = max(known_s, link.end_s)
 
 
-_sessions: "WeakKeyDictionary[ssl.SSLContext, _Sessions]" = WeakKeyDictionary()
+_sessions: WeakKeyDictionary[ssl.SSLContext, _Sessions] = WeakKeyDictionary()
 
 
 def session_id_in(hello: bytes) -> bytes:

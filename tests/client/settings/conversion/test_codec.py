@@ -269,15 +269,15 @@ def test_a_type_keeps_its_check_if_another_thread_converts_it_first_at_the_same_
 
 @dataclasses.dataclass
 class Branch:
-    branches: "Branches"
+    branches: Branches
 
 
 Branches = typing.List[Branch]  # noqa: UP006  (unlike list[Branch], it is always the same object)
 
 
 class Folder(TypedDict, total=False):
-    branches: "list[Folder]"
-    by_number: "dict[int, Folder]"
+    branches: list[Folder]
+    by_number: dict[int, Folder]
 
 
 @pytest.mark.parametrize("cls", [Branches, list[Folder]])
