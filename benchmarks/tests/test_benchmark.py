@@ -8,8 +8,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from benchmarks import client as of_the_client
-from benchmarks import etcd, floor, plot, workloads
+from benchmarks import etcd, plot, workloads
 from benchmarks.ensemble import main
 from benchmarks.load import Load, LoadSession, Pipeline, WrongReply, pipeline
 from tests.ensemble.support.c_compiler import needs_compiler
@@ -160,7 +159,7 @@ def test_an_error_from_etcd_ends_the_run(tmp_path):
 
 
 @needs_compiler
-def test_servers_on_a_slower_machine_take_longer(tmp_path, capsys):
+def test_servers_on_a_slower_machine_take_longer(tmp_path):
     """A write must take at least 20 ms: a flush of 10 ms, and a round trip of twice 5 ms."""
     output = tmp_path / "table.json"
     times = ["--rounds", "1", "--seconds", "0.2", "--warm-up", "0.1", "--settle", "0"]
@@ -168,18 +167,6 @@ def test_servers_on_a_slower_machine_take_longer(tmp_path, capsys):
     assert main([*times, *machine, "--rows", "set", "1x1", "--json", str(output)]) == 0
     [row] = json.loads(output.read_text())["table"]
     assert row["coord"]["p50_ms"] >= 20
-    floor.main(["--disk-ms", "20", "--writes", "5"])
-    assert float(capsys.readouterr().out.split()[-5]) >= 20
-
-
-def test_a_short_run_of_the_benchmark_of_the_client_compares_all_ways(tmp_path):
-    output = tmp_path / "table.json"
-    assert of_the_client.main(["--rounds", "1", "--requests", "200", "--json", str(output)]) == 0
-    table = json.loads(output.read_text())
-    assert [row["operation"] for row in table] == ["get", "set"]
-    for row in table:
-        assert all(row[way] > 0 for way in of_the_client.WAYS)
-        assert row["batch ratio"] == row["batch"] / row["kazoo"]
 
 
 def test_a_benchmark_that_cannot_run_says_so_at_the_start(tmp_path, monkeypatch, capsys):

@@ -15,10 +15,8 @@ from tests.support.commands import run, run_python
 
 RUN_BY_OTHER_FILES = {
     "breadth",
-    "client",
     "console",
     "ensemble",
-    "floor",
     "hang",
     "neighbours",
     "papers",
