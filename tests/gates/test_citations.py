@@ -34,5 +34,5 @@ def test_each_cited_page_exists():
 
 def test_each_cited_heading_is_on_its_page():
     cited = citations(rf'"([^"]+)" in ({PAGE}|the manual)')
-    assert ("Copies of data folders", "docs/operating/backups.md") in cited
+    assert ("Copies of data folders", "docs/operating/recovery.md") in cited
     assert [(heading, place) for heading, place in cited if heading not in headings(place)] == []

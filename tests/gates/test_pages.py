@@ -3,6 +3,7 @@
 import re
 import tomllib
 from collections import Counter
+from pathlib import PurePosixPath
 
 import click
 
@@ -17,6 +18,8 @@ from tests.support.pages import PAGES, ROOT, blocks, example, page
 
 SHARED_OPTIONS = {"--help", "--hosts"}
 """The options that a page may show with any command."""
+ROAD_WORDS_MAX = 3500
+"""The README promises that each road has fewer words, as `wc -w` counts them."""
 
 
 def anchors(text):
@@ -30,6 +33,25 @@ def test_the_index_names_every_page():
     index = page("README") + page("reference/client").replace("](", "](reference/")
     missing = {name for name in PAGES if f"({name.removeprefix('docs/')})" not in index}
     assert missing == {"README.md", "docs/README.md"}
+
+
+def roads(name):
+    """Return the pages of each row of the first table on a page, as paths from the root."""
+    rows = re.search(r"(?m)^\|-.*\n((?:\|.*\n)+)", PAGES[name])[1].splitlines()
+    links = (re.findall(r"\]\((.*?)\)", row) for row in rows)
+    return [[(PurePosixPath(name).parent / link).as_posix() for link in row] for row in links]
+
+
+def test_the_readme_and_the_index_begin_with_the_same_four_roads():
+    assert roads("README.md") == roads("docs/README.md")
+    ends = [PurePosixPath(road[-1]).stem for road in roads("README.md")]
+    assert ends == ["locks", "elections", "configuration", "upgrading"]
+
+
+def test_each_road_is_short():
+    """A road consists of whole pages. Move what only some readers need to a page for look-up."""
+    for road in roads("docs/README.md"):
+        assert sum(len(PAGES[name].split()) for name in road) < ROAD_WORDS_MAX, road
 
 
 def test_a_package_index_shows_the_example_of_the_readme():

@@ -22,7 +22,8 @@ SCRIPTS = {
 
 def manual() -> dict[str, str]:
     """Return the install guide's scripts by file name, adapted from three hosts to one guest."""
-    text = page("operating/install").replace("--backup 10.0.0.3", "--backup 10.0.0.1")
+    text = page("operating/install") + page("operating/hosts")
+    text = text.replace("--backup 10.0.0.3", "--backup 10.0.0.1")
     text = re.sub(r"[ ,]10\.0\.0\.[23](:\d+)?", "", text)
     text = text.replace("10.0.0.1", ADDRESS)
     return {file: example(text, name) for file, name in SCRIPTS.items()}

@@ -268,7 +268,7 @@ class Following:
                 f" the ensemble {found}. The replicas have lost writes, as when they are started on"
                 " older copies of their data folders, and fencing tokens may repeat. Nothing was"
                 ' recorded or deleted. Stop the replicas, and restore this folder: see "Copies of'
-                ' data folders" in docs/operating/backups.md. To go on without those writes, name'
+                ' data folders" in docs/operating/recovery.md. To go on without those writes, name'
                 " a new folder"
             )
 

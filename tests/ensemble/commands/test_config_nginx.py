@@ -53,7 +53,7 @@ class NginxHost:
         (place / "nginx/conf.d").mkdir(parents=True)
         (place / "nginx/proxy_params").touch()
         (place / "nginx/nginx.conf").write_text(self.localized(MAIN))
-        typed = run("sh", "-ec", self.localized(example(page("operating/history"), "nginx-check")))
+        typed = run("sh", "-ec", self.localized(example(page("guide/publishing"), "nginx-check")))
         assert typed.returncode == 0, typed.stderr
         self.command = f"nginx -e stderr -c {place}/nginx/nginx.conf"
         in_foreground = [*shlex.split(self.command), "-g", "daemon off;"]
@@ -73,7 +73,7 @@ class NginxHost:
         return text
 
     def follow(self, *options):
-        unit = self.localized(example(page("operating/history"), "nginx-unit"))
+        unit = self.localized(example(page("guide/publishing"), "nginx-unit"))
         unit = unit.replace("systemctl reload nginx", f"{self.command} -s reload")
         (command,) = re.findall(r"ExecStart=\S+ (.*)", unit.replace("\\\n", ""))
         words = (*shlex.split(command), "--report-reasons", *options)

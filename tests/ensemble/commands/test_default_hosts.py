@@ -60,7 +60,7 @@ def shell(tmp_path):
 
 
 def test_the_manuals_upgrade_loop_ends(shell):
-    (loop,) = set(re.findall(r"until coord status .*; done", page("operating/changing")))
+    (loop,) = set(re.findall(r"until coord status .*; done", page("operating/upgrading")))
     done = shell(f"for n in 2 3 4; do coord serve --log-level error $n.toml & done\n{loop}")
     assert done.returncode == 0
     assert "COORD_HOSTS=127.0.0.2:2181,127.0.0.3:2181,127.0.0.4:2181" in done.stderr

@@ -27,7 +27,7 @@ def line_with(words, process):
 
 def test_a_standby_and_a_leader_stop_without_failing_and_the_server_gets_one_sigterm(coord, base):
     unit = configparser.ConfigParser()
-    unit.read_string(example(page("guide/locks"), "elect-unit"))
+    unit.read_string(example(page("guide/elections"), "elect-unit"))
     service = unit["Service"]
     _coord, *words, _server = shlex.split(service["ExecStart"].replace("/shop/", f"{base}/"))
     assert service["KillMode"] == "mixed", "otherwise systemd signals the server too"

@@ -99,7 +99,7 @@ def test_the_standby_takes_over_from_a_paused_leader_which_then_stands_by_again(
         assert process.running, process.output
         return [int(each) for each in re.findall(r"writing with token (\d+)\n", process.output)]
 
-    command = [sys.executable, "-c", example(page("guide/locks"), "standby")]
+    command = [sys.executable, "-c", example(page("guide/elections"), "standby")]
     with CoordEnsemble(tmp_path / "servers", 1, tick_ms=2000) as servers, ExitStack() as stack:
         monkeypatch.setenv("COORD_HOSTS", servers.hosts)
 

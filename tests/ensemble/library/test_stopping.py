@@ -16,7 +16,7 @@ from coord.client import blocking
 from tests.support.pages import PYTHON_PROGRAMS, example, page
 from tests.support.processes import PATIENCE_S, ServerProcess, wait_for
 
-GUIDE = page("guide/locks")
+GUIDE = page("guide/locks") + page("guide/elections")
 
 
 def edited(program, old, new):

@@ -33,7 +33,7 @@ def write(path, text):
 def boot(hosts, host):
     hosts.boot(host)
     files = (write(each.name, each.read_text()) for each in EXAMPLES.iterdir())
-    hosts.run(host, operating("install", "install-wheels"), *files)
+    hosts.run(host, operating("hosts", "install-wheels"), *files)
 
 
 def log_in(hosts, host, settings=None):

@@ -59,7 +59,7 @@ def start_replicas(*hosts):
 def boot_new(hosts, *numbers):
     for host in numbers:
         hosts.boot(host)
-        hosts.run(host, block("install", "install-wheels"))
+        hosts.run(host, block("hosts", "install-wheels"))
 
 
 def first_hour(hosts):
@@ -146,7 +146,7 @@ def give_the_team_its_file(hosts, host):
 def run_cron_jobs(hosts):
     give_the_team_its_file(hosts, 3)
     job = "* * * * * shop /usr/local/bin/coord lock /shop/cron -- echo the job ran"
-    nightly = block("backups", "crontab").replace("0 3 * * *", "* * * * *")
+    nightly = block("keeping-backups", "crontab").replace("0 3 * * *", "* * * * *")
     hosts.run(
         3,
         write("/etc/cron.d/shop", f"COORD_ENV_FILE=/etc/shop.env\n{job}\n"),
@@ -164,7 +164,7 @@ def run_cron_jobs(hosts):
 
 def stop_a_leader_and_its_standby(hosts):
     give_the_team_its_file(hosts, 1)
-    unit = write("/etc/systemd/system/web.service", example(page("guide/locks"), "elect-unit"))
+    unit = write("/etc/systemd/system/web.service", example(page("guide/elections"), "elect-unit"))
     journal = "journalctl --output=cat --unit=web"
     hosts.run(1, write("/opt/shop/server", SERVER, 755), unit, "systemctl start web")
     hosts.run(1, until(f"{journal} | grep -qx leading"))
@@ -182,8 +182,9 @@ def publish_a_typo_to_nginx(hosts):
         return site, "COORD_ENV_FILE=shop.env coord config apply conf /shop/nginx --yes"
 
     hosts.run(DESK, *publish("return 200 first;"))
-    unit = write("/etc/systemd/system/nginx-files.service", block("history", "nginx-unit"))
-    hosts.run(1, block("history", "nginx-check"), unit, "systemctl enable --now nginx-files")
+    guide = page("guide/publishing")
+    unit = write("/etc/systemd/system/nginx-files.service", example(guide, "nginx-unit"))
+    hosts.run(1, example(guide, "nginx-check"), unit, "systemctl enable --now nginx-files")
     hosts.run(DESK, until("curl -s 10.0.0.1:8000 | grep -q first"), *publish("retrun 200 typo;"))
     hosts.run(1, until("journalctl --unit=nginx-files | grep -q retrun"), "nginx -t")
     hosts.run(DESK, *publish("return 200 next;"), until("curl -s 10.0.0.1:8000 | grep -q next"))
@@ -244,7 +245,7 @@ def found_an_open_ensemble_of_0_15_with_sudo(hosts):
     for host in (DESK, *REPLICAS):
         hosts.boot(host)
         hosts.run(host, "rm .ssh/authorized_keys")
-        said = hosts.run_with_sudo(host, old_wheels, block("install", "install-wheels"), "umask")
+        said = hosts.run_with_sudo(host, old_wheels, block("hosts", "install-wheels"), "umask")
         assert said.endswith("0027\n")
     init = block("install", "init")  # that release's default is open
     steps = ("start-replicas-with-sudo", "first-user", "team-shell")
@@ -254,12 +255,12 @@ def found_an_open_ensemble_of_0_15_with_sudo(hosts):
 
 
 def upgrade_with_sudo(hosts):
-    new_python = block("changing", "new-python")  # the old release runs on Debian's
+    new_python = block("upgrading", "new-python")  # the old release runs on Debian's
     by_mistake = ("PATH=/usr/bin:$PATH", f"{{ {new_python} }} || /opt/coord/bin/coord --version")
     assert "coord 0.15" in hosts.run_with_sudo(DESK, *by_mistake)
-    hosts.run_with_sudo(DESK, new_python, block("install", "install-wheels"))
+    hosts.run_with_sudo(DESK, new_python, block("hosts", "install-wheels"))
     for host in REPLICAS:
-        hosts.run_with_sudo(host, new_python, block("changing", "upgrade-from-wheels"))
+        hosts.run_with_sudo(host, new_python, block("upgrading", "upgrade-from-wheels"))
     hosts.run_with_sudo(3, "systemctl restart coord-backup")
     for host in REPLICAS:
         health = until(f"curl -sf 10.0.0.{host}:4181/v1/health")
@@ -279,10 +280,10 @@ def start_over_with_a_secure_ensemble(hosts):
     # An operator may just have removed the files that install.sh complained about.
     hosts.run_with_sudo(2, "rm /etc/coord.toml /etc/systemd/system/coord.service")
     for host in REPLICAS:
-        hosts.run_with_sudo(host, block("install", "start-over"))
+        hosts.run_with_sudo(host, block("hosts", "start-over"))
         assert hosts.run(host, "ps --no-headers --user coord,coord-http || true") == ""
         assert hosts.run(host, "find /etc -name 'coord*' -type f ! -path '*/.coord-old-*'") == ""
-    hosts.run_as_admin(DESK, block("install", "start-over-at-desk"), init, start)
+    hosts.run_as_admin(DESK, block("hosts", "start-over-at-desk"), init, start)
     assert "access: closed" in hosts.run_as_admin(DESK, block("install", "first-user"))
     hosts.run_as_admin(DESK, f"if {GET}; then exit 1; fi", block("install", "team-shell"))
 
