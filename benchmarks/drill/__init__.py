@@ -16,6 +16,9 @@ also allows the alerts that such a machine raises by itself.
 The table shows the longest waits in seconds, the exit status of `coord status` during the fault,
 and the alerts that fire if the fault lasts. The drill needs Linux, root, `ip`, `nft` and
 `promtool`, and takes about 15 minutes. If a row fails, its logs are kept, and the exit status is 1.
+
+The rows in which a replica loses 15% of its packets depend on chance: the leader's fails about once
+in 8 runs, and the follower's once in 15.
 """
 
 from collections.abc import Sequence

@@ -259,8 +259,9 @@ def upgrade_with_sudo(hosts):
     by_mistake = ("PATH=/usr/bin:$PATH", f"{{ {new_python} }} || /opt/coord/bin/coord --version")
     assert "coord 0.15" in hosts.run_with_sudo(DESK, *by_mistake)
     hosts.run_with_sudo(DESK, new_python, block("hosts", "install-wheels"))
+    restart = line("upgrading", "upgrade", "systemctl restart")
     for host in REPLICAS:
-        hosts.run_with_sudo(host, new_python, block("upgrading", "upgrade-from-wheels"))
+        hosts.run_with_sudo(host, new_python, block("hosts", "install-wheels"), restart)
     hosts.run_with_sudo(3, "systemctl restart coord-backup")
     for host in REPLICAS:
         health = until(f"curl -sf 10.0.0.{host}:4181/v1/health")
