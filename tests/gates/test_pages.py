@@ -73,7 +73,11 @@ def found(pattern):
 
 
 def test_each_link_of_the_pages_has_a_target():
-    links = found(r'\]\((?!https:)([^)]*?)(?: "[^"]*")?\)')
+    # Code has no links, although `def name[T](…)` looks like one.
+    prose = {name: re.sub(r"(?ms)^```.*?^```$", "", text) for name, text in PAGES.items()}
+    pattern = re.compile(r'\]\((?!https:)([^)]*?)(?: "[^"]*")?\)')
+    links = [(name, target) for name, text in prose.items() for target in pattern.findall(text)]
+    assert len(links) > 1000
     assert [link for link in links if not leads_somewhere(*link)] == []
 
 
