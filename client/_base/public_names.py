@@ -13,15 +13,16 @@ def publish_in(module: str, things: Iterable[object]) -> None:
     """Set the `__module__` of the classes and functions among `things`. `module` must have them."""
     for each in things:
         if isinstance(each, type):
-            _bind_quoted_annotations(each)
+            _bind_forward_references(each)
         if isinstance(each, (type, FunctionType)):
             each.__module__ = module
 
 
-def _bind_quoted_annotations(cls: type) -> None:
+def _bind_forward_references(cls: type) -> None:
     """`get_type_hints` would look their names up in the public module, which lacks them."""
     # Not `cls.__annotations__`, which would evaluate them.
     annotations = vars(cls).get("__annotations__", {})
     for name, annotation in annotations.items():
-        if isinstance(annotation, str):
-            annotations[name] = ForwardRef(annotation, module=cls.__module__)
+        if isinstance(annotation, str | ForwardRef):
+            text = annotation if isinstance(annotation, str) else annotation.__forward_arg__
+            annotations[name] = ForwardRef(text, module=cls.__module__)
