@@ -139,8 +139,9 @@ def test_a_pickle_opens_in_a_process_that_has_not_used_the_class():
 
 
 EACH_CLASS = """
-import inspect, coord.cli.locks.hold, coord.cli.shell.running, coord.client.blocking,
-coord.server.main from coord.base.frozen import _twin_makers
+import inspect, coord.cli.locks.hold, coord.cli.shell.running, coord.client.blocking
+import coord.server.main
+from coord.base.frozen import _twin_makers
 
 twins = {cls: make_twin for cls, make_twin in _twin_makers.items() if make_twin}
 assert len(twins) > 100

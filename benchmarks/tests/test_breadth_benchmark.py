@@ -8,6 +8,8 @@ from benchmarks.breadth import ROWS
 from tests.support.commands import run_python
 from tests.support.servers import zookeeper_missing
 
+pytestmark = pytest.mark.release
+
 
 def table_of(tmp_path, *options):
     tiny = ["--sizes=2", "--samples=1", "--seconds=0.1", "--warm-up=0"]

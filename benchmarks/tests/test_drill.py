@@ -1,6 +1,6 @@
 """Each row of the drill passes, and a drill that is stopped cleans up.
 
-All tests but those of two rows have the mark `release`.
+All tests but that of one row have the mark `release`.
 """
 
 import signal
@@ -14,7 +14,7 @@ from benchmarks.drill.rows import ROWS
 from benchmarks.drill.table import tools_missing
 from tests.support.processes import REPOSITORY, ServerProcess, stretched, wait_for
 
-ALWAYS = ("leader-killed", "follower-hung")
+ALWAYS = ("leader-killed",)
 ROW_S = 600
 
 pytestmark = pytest.mark.timeout(ROW_S + 60)

@@ -1,9 +1,13 @@
 """The fleet benchmark connects its clients, and computes how fast the servers admit them."""
 
+import pytest
+
 from benchmarks.fleet.events import admission_rates
 from benchmarks.fleet.generator import LoadGenerator, generating
 from benchmarks.fleet.servers import FLEET, OFFENDER, serving
 from tests.support.processes import PATIENCE_S, wait_for
+
+pytestmark = pytest.mark.release
 
 
 def test_fleet_clients_read_and_reconnect_and_a_runaway_writer_grows_the_log(tmp_path):

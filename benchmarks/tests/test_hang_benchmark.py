@@ -1,6 +1,10 @@
 """The benchmark of a hung leader reports the longest write at the leader and at a follower."""
 
+import pytest
+
 from tests.support.commands import run_python
+
+pytestmark = pytest.mark.release
 
 
 def test_the_writer_at_the_hung_leader_waits_until_it_has_left_that_server():

@@ -8,6 +8,8 @@ from benchmarks import neighbours
 from benchmarks.neighbour_run import NeighbourRun
 from tests.support.servers import PATIENT_MS
 
+pytestmark = pytest.mark.release
+
 
 @pytest.fixture(scope="module", autouse=True)
 def lasting_leader():

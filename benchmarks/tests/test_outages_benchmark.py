@@ -7,6 +7,8 @@ import pytest
 from benchmarks import outages
 from tests.support.commands import run_python
 
+pytestmark = pytest.mark.release
+
 BEYOND_THE_TIMEOUT = """
 import sys
 from benchmarks import outages

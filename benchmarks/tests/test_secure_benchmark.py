@@ -15,6 +15,8 @@ from benchmarks.login import SUBTREE, kazoo_options, login_at
 from tests.ensemble.support.c_compiler import needs_compiler
 from tests.support.servers import kazoo, zookeeper_missing
 
+pytestmark = pytest.mark.release
+
 
 def test_the_user_may_write_only_its_subtree(tmp_path):
     with (

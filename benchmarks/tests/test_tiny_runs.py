@@ -13,6 +13,8 @@ from coord.server.storage.tree import CHECKED_BYTES_MAX
 from tests.ensemble.support.c_compiler import needs_compiler
 from tests.support.commands import run, run_python
 
+pytestmark = pytest.mark.release
+
 RUN_BY_OTHER_FILES = {
     "breadth",
     "console",

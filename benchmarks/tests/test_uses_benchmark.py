@@ -20,6 +20,8 @@ from benchmarks.uses.rows import BARE, PLAIN, WRITES
 from tests.ensemble.support.c_compiler import needs_compiler
 from tests.support.processes import REPOSITORY, stretched
 
+pytestmark = pytest.mark.release
+
 PROGRAM = """
 import contextlib, sys, attrs
 from benchmarks import uses

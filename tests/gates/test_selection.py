@@ -209,7 +209,9 @@ def test_the_short_selection_has_tests_of_every_package_and_of_nine_in_ten_fault
     faults = listed_faults()
     assert sum(fault.test in tests for fault in faults) >= 0.9 * len(faults)
 
-    packages = {path.parent.name for path in ROOT.glob("coord/[a-z]*/__init__.py")}
+    parts = ("programs", "server", "core", "base")
+    inner = (path for part in parts for path in ROOT.glob(f"coord/{part}/*/__init__.py"))
+    packages = {"cli", "client", *(path.parent.name for path in inner)}
     tested = {test.split("/")[1] for test in tests if test.startswith("tests/")}
     assert packages - tested == set()
 

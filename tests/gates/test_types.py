@@ -200,7 +200,7 @@ def test_each_public_name_is_known_and_none_is_any(errors, flavour):
 
 def test_each_duration_of_a_method_may_be_a_timedelta():
     methods = re.findall(
-        r"def \w+\(self.*\)", (ROOT / "client" / "blocking.pyi").read_text("utf-8")
+        r"def [^(]+\(self.*\)", (ROOT / "client" / "blocking.pyi").read_text("utf-8")
     )
     durations = re.findall(r"\w+: [\w |]*\bfloat\b[\w |]*", "\n".join(methods))
     assert len(durations) > 30

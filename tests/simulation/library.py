@@ -393,6 +393,7 @@ class LibraryRun(Run):
             # day.
             patch.setattr(time, "time", lambda: 1_700_000_000 + world.timeline.now / MS)
             patch.setattr(introduction, "this_process", lambda: IntroduceRequest("host", 1))
+            patch.setattr(introduction, "reported_pid", 1)  # a marker ends with a hash of it
             patch.setattr(snapshots, "CHUNK_BYTES", 600)
             patch.setattr(recent_changes, "REPLY_BYTES", 1)  # replies end within transactions
             patch.setattr(logging.root.manager, "disable", logging.WARNING)

@@ -8,6 +8,7 @@ import trio
 
 from coord.client import Unimplemented
 from tests.client.flavours.scripted_programs import scripted_program
+from tests.ensemble.support.release_cases import cases
 from tests.ensemble.upgrade import RELEASES
 from tests.support.servers import CoordEnsemble
 
@@ -45,7 +46,7 @@ def program_of(revision):
     return [sys.executable, "-c", source], "wait=False" if is_early else "timeout=0"
 
 
-@pytest.mark.parametrize("revision", RELEASES)
+@pytest.mark.parametrize("revision", cases(RELEASES))
 def test_locks_exclude_those_of_each_release_and_queues_are_shared(hosts, zk, unpacked, revision):
     program, at_once = program_of(revision)
     with scripted_program(program, unpacked(revision)) as release:
@@ -87,7 +88,7 @@ def test_only_coords_servers_keep_reservations(real_server, zk):
 
 
 @pytest.mark.coord_only
-@pytest.mark.parametrize("revision", RELEASES)
+@pytest.mark.parametrize("revision", cases(RELEASES))
 def test_locks_of_older_coord_versions_and_reservations_exclude_each_other(
     hosts, zk, unpacked, revision
 ):

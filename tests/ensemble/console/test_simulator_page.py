@@ -20,7 +20,7 @@ MOMENT = (
 )
 FETCHED = "performance.getEntriesByType('resource').map((each) => each.name)"
 OVERLAPS = """(async () => {
-    const { draw } = await import("./simulator.js");
+    const { draw } = await import("/console/simulator.js");
     const root = document.querySelector(".simulator"), found = [];
     await draw(root, %s);
     const next = [...root.querySelectorAll("button")].find((each) => each.textContent === "Step");
@@ -111,7 +111,8 @@ def is_at_or_skips_to(page, stop):
 
 @pytest.mark.parametrize("name", STORIES)
 def test_a_story_stops_and_explains(page, name):
-    page.click(STORIES[name].title)
+    if name != "lost-leader":  # the page begins with that story
+        page.click(STORIES[name].title)
     for number, stop in enumerate(film_of(story=name)["stops"]):
         if number:
             page.click("Continue")

@@ -3,10 +3,12 @@
 benchmarks/tests/test_failover_benchmark.py has a whole group, under faults.
 """
 
+import os
 import re
 import shutil
 import signal
 import subprocess
+import sys
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -102,7 +104,8 @@ class Member(Database):
 
     def rewind_by_hand(self, primary):
         command = EXAMPLES / "postgres.sh", "rewind", primary.name
-        return run(*map(str, command), NAME=self.name, **self.variables)
+        path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"  # for `coord`
+        return run(*map(str, command), NAME=self.name, PATH=path, **self.variables)
 
     def numbers(self):
         return self.sql("select number from log order by 1")

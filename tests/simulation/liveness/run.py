@@ -108,6 +108,7 @@ class LivenessRun(Run):
         with pytest.MonkeyPatch.context() as patch, decided_by(seed):
             patch.setattr(os, "urandom", random.Random(f"urandom {seed}").randbytes)
             patch.setattr(introduction, "this_process", lambda: IntroduceRequest("host", 1))
+            patch.setattr(introduction, "reported_pid", 1)  # a marker ends with a hash of it
             put_clients_on_tcp(patch)
             with client_log_in(self.world, patch):
                 yield

@@ -15,6 +15,7 @@ from typing import BinaryIO, Final
 from coord.base.frozen import frozen
 from coord.base.host import unix
 from coord.programs.failover.driver import StepError
+from coord.server.storage.flushes import flush_file
 
 STANDBY: Final = "standby.signal"
 PROMOTING: Final = "coord.promoting"
@@ -152,7 +153,7 @@ class Folder:
         with _explained(self.beside("rewinding")):
             file.seek(0)
             file.write(_HARMFUL)
-            os.fsync(file.fileno())
+            flush_file(file.fileno())
             _flush(self.path.parent)
 
     def end_rewind(self) -> None:
@@ -173,7 +174,7 @@ class Folder:
                 )
                 if file.write(content) != len(content):
                     raise OSError(0, "the disk is full")
-                os.fsync(file.fileno())
+                flush_file(file.fileno())
                 yield draft, file
         finally:
             draft.unlink(missing_ok=True)
@@ -191,7 +192,7 @@ def _without_links(path: str, flags: int) -> int:
 def _flush(folder: Path) -> None:
     descriptor = os.open(folder, os.O_RDONLY)
     try:
-        os.fsync(descriptor)
+        flush_file(descriptor)
     finally:
         os.close(descriptor)
 

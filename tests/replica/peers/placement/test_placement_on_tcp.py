@@ -76,7 +76,7 @@ def test_writes_that_fill_the_leaders_links_cause_no_hand_over(monkeypatch):
         assert not await run.within(50, lambda: run.world.leader != leader)
         assert run.replica(leader).placement._quiet_probes.wait_s, "the links never seemed slow"
 
-    Story(story).to_the_end()
+    Story(story, seed=1).to_the_end()
 
 
 @pytest.mark.usefixtures("_losses")
