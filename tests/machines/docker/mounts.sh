@@ -53,10 +53,11 @@ check=$(docker inspect --format '{{join (slice .Config.Healthcheck.Test 1) " "}}
 for name in own zoo; do
     eventually has_health healthy $name
     docker exec $name ./bin/zkServer.sh status
-    docker exec $name bash -ec "TIMEFORMAT='%3U %3S'; for _ in {1..9}; do time $check >/dev/null; done" 2>times
-    costs=($(awk '{ print int(($1 + $2) * 1000) }' times | sort -n))
-    met "a health check of '$name' takes ${costs[0]} to ${costs[8]} ms of processor time (median ${costs[4]})"
-    ((costs[4] <= 200))
+    pair="time $check >/dev/null; time python -c 'import urllib.request'"
+    docker exec $name bash -ec "TIMEFORMAT='%3U %3S'; for _ in {1..9}; do $pair; done" 2>times
+    shares=($(paste - - <times | awk '{ print int(100 * ($1 + $2) / ($3 + $4)) }' | sort -n))
+    met "a health check of '$name' takes ${shares[4]}% of the processor time of importing urllib"
+    ((shares[4] <= 350)) # a check that imports Trio takes over 400%
 done
 runs_as own 2181
 runs_as zoo 1000
