@@ -240,6 +240,31 @@ def test_without_voters_the_users_demand_and_the_standbys_name_stay(start):
     ]
 
 
+@pytest.mark.parametrize("is_detached", [True, False])
+def test_only_a_standby_that_is_not_detached_copies_a_returning_primarys_last_wal(
+    start, is_detached
+):
+    a, b, c = group = start(3)
+    c.kill()
+    b.step("detach")
+    a.sql("insert into log values (1)")
+    a.kill()
+    c.restart()
+    if is_detached:
+        c.step("detach")
+    a.restart()
+    if not is_detached:
+        wait_for(c.numbers, "c copies the last commit")
+    group.elect(b)
+    b.sql("insert into log values (2)")
+    a.says("has diverged")
+    if is_detached:
+        c.eventually("follow")
+        wait_for(lambda: c.numbers() == [2], "the replay")
+    else:
+        c.says("has diverged")
+
+
 def test_a_diverged_voter_is_rewound_with_passwords_and_tls_and_keeps_its_own_files(
     start, folder, monkeypatch
 ):
