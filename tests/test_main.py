@@ -14,9 +14,9 @@ from tests.zookeeper.files import SNAPPY
 pytestmark = pytest.mark.short
 
 
-def coord_without(module, line):
+def coord_without(module, line, **more):
     program = f"import sys; sys.modules[{module!r}] = None; import coord.__main__ as it; it.main()"
-    return run(sys.executable, "-c", program, *line.split())
+    return run(sys.executable, "-c", program, *line.split(), **more)
 
 
 @pytest.mark.parametrize(
@@ -29,6 +29,13 @@ def test_a_missing_package_of_the_extra_is_named_in_one_line(module, line):
     assert done.returncode == 1
     assert f"package {module} is not installed" in said
     assert said.endswith(install_command("coord[server]"))
+
+
+def test_init_needs_cryptography_unless_the_ensemble_is_open(tmp_path):
+    done = coord_without("cryptography", "init a", folder=tmp_path)
+    assert "package cryptography is not installed" in done.stderr
+    assert (done.returncode, list(tmp_path.iterdir())) == (1, [])
+    assert coord_without("cryptography", "init --open a", folder=tmp_path).returncode == 0
 
 
 def test_an_import_without_cramjam_names_that_package(tmp_path):
@@ -45,5 +52,4 @@ def test_another_missing_module_keeps_its_traceback():
 def test_the_install_hint_covers_each_required_package_of_the_server_extra():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     names = {re.match(r"\w+", each)[0] for each in project["optional-dependencies"]["server"]}
-    # isal is optional, and `coord certificates` has its own message for a missing cryptography.
-    assert names - SERVER_EXTRA == {"isal", "cryptography"}
+    assert names - SERVER_EXTRA == {"isal"}  # which is optional
