@@ -10,13 +10,12 @@ The exit status is 1 for a write lost in a switch or by voters, a needless fail-
 two hosts, or a service that does not return.
 """
 
-import logging
 import os
 import sys
 from collections.abc import Sequence
 
 from benchmarks.failover import address, patroni, postgres, redis
-from benchmarks.failover.lab import running_lab
+from benchmarks.failover.lab import in_new_process, running_lab
 from benchmarks.sites.network import namespaces_missing
 from tests.support.failover_hosts import missing
 from tests.support.postgres import postgres_missing
@@ -37,17 +36,20 @@ def unmet_needs() -> str | None:
     return programs or postgres_missing() or namespaces_missing()
 
 
+def _harms_of(service: str, runs: int) -> list[str]:
+    with running_lab(runs) as lab:
+        SERVICES[service](lab)
+    return lab.harms
+
+
 def main(arguments: Sequence[str]) -> int:
     """Run the benchmark."""
     given = options(__doc__, arguments, services=list(SERVICES), runs=3)
     if reason := unmet_needs():
         sys.exit(reason)
-    logging.disable()
     harms = []
     for name in given.services:
         print(f"{name}, at a load of {os.getloadavg()[0]:.1f}", flush=True)
-        with running_lab(given.runs) as lab:
-            SERVICES[name](lab)
-        harms += [f"{name}: {each}" for each in lab.harms]
+        harms += [f"{name}: {each}" for each in in_new_process(_harms_of, name, given.runs)]
     print(*harms or ["no harm"], sep="\n")
     return 1 if harms else 0

@@ -1,5 +1,6 @@
 """Three hosts in network namespaces, joined by a bridge at which three replicas of coord listen."""
 
+import logging
 import os
 import random
 import signal
@@ -7,6 +8,7 @@ import statistics
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -137,6 +139,12 @@ class Lab:
         median = statistics.median(gaps)
         print(f"  {title:<24} median {median:5.2f} s  lost {lost:<4} of: {shown}", flush=True)
         return lost
+
+
+def in_new_process[T](function: Callable[..., T], *arguments: object) -> T:
+    """Call a function that runs a lab. The blocking client's thread stays in its first network."""
+    with ProcessPoolExecutor(1, initializer=logging.disable) as pool:
+        return pool.submit(function, *arguments).result()
 
 
 @contextmanager

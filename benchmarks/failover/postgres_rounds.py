@@ -11,7 +11,6 @@ another PostgreSQL.
 
 import heapq
 import itertools
-import logging
 import random
 import shutil
 import signal
@@ -23,7 +22,7 @@ from contextlib import ExitStack, suppress
 
 import psycopg
 
-from benchmarks.failover.lab import HUB, Lab, running_lab
+from benchmarks.failover.lab import HUB, Lab, in_new_process, running_lab
 from benchmarks.failover.postgres import watching
 from tests.support.commands import COORD
 from tests.support.failover_hosts import ELECTION, SIDECAR, Writer, status
@@ -249,10 +248,9 @@ def run(seed: int, bursts: int, timeout_s: int) -> str:
 def main() -> int:
     """Play the rounds that the command line names."""
     given, wrong = options(__doc__, seeds="0:1", bursts=6, timeout=6), 0
-    logging.disable()
     for seed in range(*map(int, given.seeds.split(":"))):
         try:
-            result = f"right: {run(seed, given.bursts, given.timeout)}"
+            result = f"right: {in_new_process(run, seed, given.bursts, given.timeout)}"
         except (AssertionError, TimeoutError) as error:
             result, wrong = "\n".join([f"WRONG: {error}", *error.__notes__]), wrong + 1
         print(f"seed {seed}: {result}", flush=True)
