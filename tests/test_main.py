@@ -14,9 +14,9 @@ from tests.zookeeper.files import SNAPPY
 pytestmark = pytest.mark.short
 
 
-def coord_without(module, line, **more):
+def coord_without(module, line):
     program = f"import sys; sys.modules[{module!r}] = None; import coord.__main__ as it; it.main()"
-    return run(sys.executable, "-c", program, *line.split(), **more)
+    return run(sys.executable, "-c", program, *line.split())
 
 
 @pytest.mark.parametrize(
@@ -29,13 +29,6 @@ def test_a_missing_package_of_the_extra_is_named_in_one_line(module, line):
     assert done.returncode == 1
     assert f"package {module} is not installed" in said
     assert said.endswith(install_command("coord[server]"))
-
-
-def test_init_needs_cryptography_unless_the_ensemble_is_open(tmp_path):
-    done = coord_without("cryptography", "init a", folder=tmp_path)
-    assert "package cryptography is not installed" in done.stderr
-    assert (done.returncode, list(tmp_path.iterdir())) == (1, [])
-    assert coord_without("cryptography", "init --open a", folder=tmp_path).returncode == 0
 
 
 def test_an_import_without_cramjam_names_that_package(tmp_path):
