@@ -164,6 +164,21 @@ def test_no_class_of_coord_needs_the_decorator_of_attrs():
     assert done.returncode == 0, done.stderr
 
 
+FIRST_USES = """
+import sys, attrs, coord.client.blocking
+from coord.base.frozen import incomplete
+
+before = set(sys.modules)
+assert len([attrs.fields(each) for each in incomplete()]) > 50
+print(*sys.modules.keys() - before)
+"""
+
+
+def test_the_first_use_of_a_class_of_the_client_imports_nothing():
+    done = run(sys.executable, "-c", FIRST_USES)
+    assert (done.stderr, done.stdout.split()) == ("", [])
+
+
 def test_a_class_is_incomplete_only_until_its_first_use():
     @frozen.frozen
     class Unused:

@@ -38,7 +38,7 @@ def tag_of(pid: int) -> str:
     place = socket.gethostname()
     with suppress(OSError):  # containers and cloned machines may share both name and pid
         place += str(Path("/proc/self/ns/pid").readlink())
-        place += Path("/proc/sys/kernel/random/boot_id").read_text("ascii")
+        place += Path("/proc/sys/kernel/random/boot_id").read_text("utf-8")
     return f"{zlib.crc32(ascii((place, pid)).encode()):08x}"
 
 

@@ -10,8 +10,11 @@ equivalent class, in two steps:
    lets attrs decorate a copy of the class, the *twin*. Its attributes replace the placeholders.
 
 Step 2 imports nothing and takes no lock. So it is safe in any thread, after a fork, and after the
-installed files were upgraded. Use attrs' own decorator for a class with a `cached_property`, or one
-that calls `super()` in a property but in no plain method: see `_redirect_super`.
+installed files were upgraded. For that, quote an annotation such as `Later | None`, whose name is
+not defined yet: attrs turns it into text, for which Python would import a part of `ast`.
+
+Use attrs' own decorator for a class with a `cached_property`, or one that calls `super()` in a
+property but in no plain method: see `_redirect_super`.
 """
 
 from annotationlib import Format, get_annotations

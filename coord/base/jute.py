@@ -133,7 +133,7 @@ class Field:
     name: str
     kind: Any
     """An `Encoding` for values and vectors, else a record class."""
-    item: Field | None = None
+    item: "Field | None" = None  # noqa: UP037  (see `frozen.py`)
     """The type of a vector's items; None for all other fields."""
 
 

@@ -83,7 +83,7 @@ def ends_of(client: tuple[Any, ...], server: tuple[Any, ...]) -> bytes:
     ips = _ip_of(client[0]), _ip_of(server[0])
     words = [ips[0].packed.hex(), client[1], ips[1].packed.hex(), server[1]]
     if ips[1].is_loopback and sys.platform == "linux":
-        with open("/proc/sys/kernel/random/boot_id", encoding="ascii") as boot:
+        with open("/proc/sys/kernel/random/boot_id", encoding="utf-8") as boot:
             words += [boot.read().strip(), os.stat("/proc/self/ns/net").st_ino]
     return " ".join(map(str, words)).encode()
 
