@@ -44,6 +44,7 @@ def loaded(program, *arguments, **environment):
         ("import coord.client.blocking", 20, {*NOT_FOR_A_CLIENT, "click"}),
         ("import coord.cli.locks.lock, coord.cli.locks.hold", 15, NOT_FOR_A_CLIENT),
         ("import coord.cli.shell.running", 20, NOT_FOR_A_CLIENT),
+        ("import coord.cli.znodes.put_get", 20, {*NOT_FOR_A_CLIENT, "difflib", "json"}),
         (  # a container's health check
             "import coord.cli.serve.entrypoint, coord.server.config",
             15,

@@ -5,15 +5,15 @@ position or a remark. No line contains a control character other than a tab. A c
 lines into HTML must still escape them.
 """
 
-import json
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from difflib import SequenceMatcher
 from hashlib import sha256
 from itertools import takewhile
 from operator import eq
 from typing import Any, Final
+
+from coord.base.lazy import difflib, json
 
 CONTEXT_LINES: Final = 2
 MATCHED_LINES_MAX: Final = 2000
@@ -166,7 +166,7 @@ def _edits_from(
     elif max(len(old), len(new)) > MATCHED_LINES_MAX:
         yield range(i, i + len(old)), range(j, j + len(new))
     else:
-        for tag, a, a_end, b, b_end in SequenceMatcher(None, old, new).get_opcodes():
+        for tag, a, a_end, b, b_end in difflib.SequenceMatcher(None, old, new).get_opcodes():
             if tag != "equal":
                 yield range(i + a, i + a_end), range(j + b, j + b_end)
 

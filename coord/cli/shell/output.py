@@ -1,11 +1,11 @@
 """The shell's output: text for people, or one JSON value per line for programs."""
 
-import json
 import os
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any, Final
+lazy import json
 
 import click
 import trio
