@@ -393,21 +393,23 @@ if env_file_in(os.environ):  # a later import may follow an upgrade, a fork or a
 
 def _settings_in(
     environ: Mapping[str, str], known: Collection[str]
-) -> tuple[dict[str, str], dict[str, str]]:
-    """Return the `known` settings by name, and a warning by each unknown variable's name."""
+) -> tuple[dict[str, str], set[str]]:
+    """Return the `known` settings by name, and the names of the other variables."""
     found: dict[str, str] = {}
-    unknown: dict[str, str] = {}
+    unknown: set[str] = set()
     for name, text in _ours(environ):
         key = name.removeprefix(PREFIX).lower()
         if key not in known:
-            near = difflib.get_close_matches(key, known, 1)
-            hint = f"; did you mean {PREFIX}{near[0].upper()}?" if near else ""
-            unknown[name] = (
-                f"{name}: there is no such setting, so correct or unset this variable{hint}"
-            )
+            unknown.add(name)
         elif value := _unquoted(text, is_secret=key == "auth"):
             found[key] = value
     return found, unknown
+
+
+def _no_such_setting(name: str, known: Collection[str]) -> str:
+    near = difflib.get_close_matches(name.removeprefix(PREFIX).lower(), known, 1)
+    hint = f"; did you mean {PREFIX}{near[0].upper()}?" if near else ""
+    return f"{name}: there is no such setting, so correct or unset this variable{hint}"
 
 
 def unread_variables(config: ClientConfig, environ: Mapping[str, str]) -> list[str]:
@@ -747,7 +749,7 @@ class ClientConfig:
         names = [field.name for field in attrs.fields(cls)]
         names += [f"tls_{field.name}" for field in attrs.fields(Tls)]
         found, unknown = _settings_in(environ, names)
-        warnings = sorted(unknown.values())
+        warnings = sorted(_no_such_setting(name, names) for name in unknown)
         if any(name.startswith(f"{PREFIX}TLS_") for name in unknown):
             found.setdefault("tls", "true")  # a typo must not turn encryption off
         in_url = _texts_of_url(found["hosts"]) if "hosts" in found else []
