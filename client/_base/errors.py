@@ -437,8 +437,8 @@ def refused_identity(scheme: str, credential: bytes = b"") -> AuthFailed:
     )
     if scheme == "anonymous":
         error.reason = (
-            'the server does not know the scheme "anonymous": upgrade all replicas to coord 0.5 or'
-            " later"
+            'the server does not know the scheme "anonymous": connect to replicas of coord, since'
+            " ZooKeeper lacks it"
         )
     if scheme == "digest" and (name := name_in(scheme, credential)):
         error.reason = f"the password of {name} is wrong, or was dropped or removed: {error.reason}"

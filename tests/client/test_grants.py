@@ -296,8 +296,8 @@ async def test_a_super_user_login_still_works_after_the_anonymous_scheme(servers
 
 
 async def test_connect_fails_if_the_server_lacks_the_anonymous_scheme(servers, monkeypatch):
-    monkeypatch.setattr("coord.core.operations.acls.ANONYMOUS", "unknown to older releases")
-    with pytest.raises(AuthFailed, match="upgrade all replicas"):
+    monkeypatch.setattr("coord.core.operations.acls.ANONYMOUS", "unknown to ZooKeeper")
+    with pytest.raises(AuthFailed, match="connect to replicas of coord"):
         await entered(servers.connect(auth=["anonymous:"]))
 
 

@@ -202,8 +202,8 @@ class Reservations:
             if abilities is None or ABILITY not in abilities.data.decode().split():
                 refusal = Unimplemented()
                 refusal.reason = (
-                    "these servers keep no reservations: upgrade every replica to coord 0.5 or"
-                    " later, or take a lock or a lease"
+                    "these servers keep no reservations: connect to replicas of coord, or take a"
+                    " lock or a lease"
                 )
                 raise refusal
             self._are_supported = True

@@ -464,7 +464,7 @@ class UsersReply:
     """"open", "warn" or "closed"."""
     grantees: Items[GranteeTold]
     login_uses: Rest = b""
-    """An encoded `LoginUses`. Release 0.5 sends none, and its clients ignore it."""
+    """An encoded `LoginUses`, or empty."""
 
 
 @frozen

@@ -94,7 +94,7 @@ class SubtreeCache(CountingFeed):
         self._check_size(self.received_bytes // 2)  # halved, because a znode may be fetched twice
 
     async def _permissions_version(self) -> str | None:
-        """Return the replica's counter of permission changes; None on ZooKeeper and coord 0.5."""
+        """Return the replica's counter of permission changes; None if it shows none."""
         abilities = await calls_of(self._zk).find(ABILITIES_PATH)
         words = [] if abilities is None else abilities.data.decode().split()
         return next((word for word in words if word.startswith(PERMISSIONS_VERSION)), None)

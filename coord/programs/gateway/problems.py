@@ -52,7 +52,7 @@ _REFUSALS: Final[dict[type[Exception], tuple[str, str]]] = {
     client.NoChildrenForEphemerals: ("conflict", "an ancestor is ephemeral: use another path"),
     trio.WouldBlock: ("conflict", ""),
     client.QuotaExceeded: ("no-room", "a quota or a disk is full: delete znodes, or raise it"),
-    client.Unimplemented: ("old-servers", "upgrade all replicas to coord 0.5 or later"),
+    client.Unimplemented: ("old-servers", "the servers lack this feature: upgrade all replicas"),
     client.InvalidAcl: ("login", "the gateway's default ACL needs a user: log in"),
     client.BadArguments: ("forbidden", "the servers do not allow this here: use another path"),
     MarshallingError: ("too-large", "this is too large for the servers: split it"),
