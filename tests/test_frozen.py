@@ -170,7 +170,7 @@ from coord.base.frozen import incomplete
 
 before = set(sys.modules)
 assert len([attrs.fields(each) for each in incomplete()]) > 50
-coord.client.ClientConfig("zk.example:2181")
+coord.client.ClientConfig("bücher.example:2181")
 print(*sys.modules.keys() - before)
 """
 

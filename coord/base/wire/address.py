@@ -4,7 +4,9 @@ Every address that a person types is parsed here. A typo is refused with its cau
 a resolver, which would raise a codec error or find another host.
 """
 
-import encodings.idna  # noqa: F401  (else the client's thread would load it, perhaps amid a fork)
+# Else the client's thread would load these codecs, perhaps amid a fork.
+import encodings.idna
+import encodings.punycode  # noqa: F401
 import ipaddress
 import re
 import unicodedata
