@@ -12,6 +12,7 @@ started unprotected, and `run_users_code` lifts the protection. Instruments, clo
 import sys
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
+from typing import Any
 
 import trio
 
@@ -46,6 +47,19 @@ def spawn_unprotected[*Arguments](
 ) -> None:
     """Like `spawn`, for a task that runs a callback of the program."""
     nursery.start_soon(_reported, nursery, function, arguments, name=function)
+
+
+@trio.lowlevel.enable_ki_protection
+async def start_shielded(
+    nursery: trio.Nursery, function: Callable[..., Awaitable[object]], *arguments: object
+) -> Any:
+    """Like `nursery.start`, for a protected task that shields itself and is started at once.
+
+    If a cancellation or Ctrl-C ended `start` halfway, the caller would never get the means to end
+    that task, and the program would hang.
+    """
+    with trio.CancelScope(shield=True):
+        return await nursery.start(function, *arguments)
 
 
 @trio.lowlevel.enable_ki_protection

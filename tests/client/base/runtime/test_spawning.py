@@ -3,6 +3,7 @@
 import itertools
 import re
 import signal
+import sys
 from dataclasses import dataclass
 
 import pytest
@@ -30,19 +31,17 @@ async def test_ctrl_c_while_the_reader_runs_leaves_no_lock_held(fake):
     assert ephemerals(fake) == []
 
 
-class CtrlC(trio.abc.Instrument):
-    """Sends SIGINT as a task is spawned or takes a step, and frees a program that hangs then."""
+class CtrlC:
+    """Sends SIGINT at one step of a program, and frees the program if it hangs then."""
 
     def __init__(self, step):
         self.steps_left = step
         self.has_hung = False
 
-    def before_task_step(self, _task):
+    def step(self, *_):
         self.steps_left -= 1
         if self.steps_left == 0:
             signal.raise_signal(signal.SIGINT)
-
-    task_spawned = before_task_step
 
     async def free(self, main):
         await trio.sleep(600)
@@ -54,6 +53,36 @@ class CtrlC(trio.abc.Instrument):
                 tasks += nursery.child_tasks
 
 
+class AtTaskSteps(CtrlC):
+    at_checkpoints = True
+    before_task_step = task_spawned = CtrlC.step
+
+    def begin(self):
+        trio.lowlevel.add_instrument(self)
+
+    def end(self):
+        trio.lowlevel.remove_instrument(self)
+
+
+class InsideStart(CtrlC):
+    """Its steps are the calls that `nursery.start` and `task_status.started` make."""
+
+    at_checkpoints = False
+
+    def begin(self):
+        sys.setprofile(self.profile)
+
+    def end(self):
+        sys.setprofile(None)
+
+    def profile(self, frame, event, _argument):
+        if event != "call" or (caller := frame.f_back) is None:
+            return
+        is_trios = caller.f_globals.get("__name__", "").startswith("trio.")
+        if is_trios and caller.f_code.co_name in ("start", "started"):
+            self.step()
+
+
 @pytest.fixture
 def sigint():
     before = signal.signal(signal.SIGINT, signal.default_int_handler)  # pytest-xdist ignores it
@@ -62,20 +91,28 @@ def sigint():
 
 
 @pytest.mark.usefixtures("sigint")
-def test_ctrl_c_at_any_step_ends_a_program_while_it_connects_or_closes():
+@pytest.mark.parametrize("kind", [AtTaskSteps, InsideStart])
+def test_ctrl_c_at_any_step_ends_a_program_while_it_connects_or_closes(kind):
     async def program(ctrl_c):
         trio.lowlevel.spawn_system_task(ctrl_c.free, trio.lowlevel.current_task())
-        trio.lowlevel.add_instrument(ctrl_c)
-        async with testing.ensemble(1) as servers, servers.connect():
-            pass
-        trio.lowlevel.remove_instrument(ctrl_c)
+        ctrl_c.begin()
+        try:
+            async with testing.ensemble(1) as servers, servers.connect():
+                pass
+        finally:
+            ctrl_c.end()
 
     for step in itertools.count(1):
-        ctrl_c = CtrlC(step)
+        ctrl_c = kind(step)
         clock = MockClock(autojump_threshold=0)
         is_interrupted = False
         try:
-            trio.run(program, ctrl_c, clock=clock, restrict_keyboard_interrupt_to_checkpoints=True)
+            trio.run(
+                program,
+                ctrl_c,
+                clock=clock,
+                restrict_keyboard_interrupt_to_checkpoints=kind.at_checkpoints,
+            )
         except* KeyboardInterrupt:
             is_interrupted = True
         assert (is_interrupted, ctrl_c.has_hung) == (ctrl_c.steps_left <= 0, False), step
