@@ -103,7 +103,8 @@ class LoadSurveys:
             self.latest = survey
             self._under_way = None
             self._finished_count += 1
-        if self.latest and now_ms >= self.latest.until_ms:
+        # A page that shows the last result would go blank until the next one is in.
+        if self.latest and now_ms >= self.latest.until_ms and not self._under_way:
             self.latest = None
         self._clients.is_surveyed = bool(self._askers or self._under_way or self.latest)
         self._clients.survey_due_ms = now_ms if self._counting else now_ms + CHECK_EVERY_MS
